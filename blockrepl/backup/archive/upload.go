@@ -63,6 +63,8 @@ type Uploader struct {
 	Veto func() error
 	// Doubt, if set, returns why a newer epoch does not yet show that the writer of the records after common is gone, or nil.
 	Doubt func(ctx context.Context, common record.Seq) error
+	// OnSegment, if set, is called in order for each log segment that Send has appended, with the size of its object.
+	OnSegment func(segment LogSegment, bytes int64)
 
 	manifest  *Manifest // reconciled with the stored segments; nil before the first Refresh
 	stored    *Manifest // as stored; nil if the store has none

@@ -60,8 +60,8 @@ func (s stride) after(took, ending time.Duration) stride {
 // segmentUpload is a log segment on its way to the store.
 type segmentUpload struct {
 	LogSegment
-	recs    []*record.Record
-	isLarge bool
+	recs  []*record.Record
+	bytes int64 // of the object
 
 	hasReceipt chan struct{} // closed once the store has the segment's receipt; only Ceph gets receipts
 
@@ -144,7 +144,7 @@ func (u *Uploader) nextSegment(ctx context.Context, from record.Pos, to record.S
 		return nil, nil, err
 	}
 	segment, object, err := u.Archive.sealRecords(from, recs)
-	return &segmentUpload{LogSegment: segment, recs: recs, isLarge: isLargeSegment(int64(len(object))),
+	return &segmentUpload{LogSegment: segment, recs: recs, bytes: int64(len(object)),
 		hasReceipt: make(chan struct{}), done: make(chan struct{})}, object, err
 }
 
@@ -176,7 +176,7 @@ func (s *segmentUpload) run(ctx context.Context, a *Archive, object []byte, turn
 func (u *Uploader) finishSegment(ctx context.Context, h *Manifest, s *segmentUpload) error {
 	<-s.done
 	if s.err != nil {
-		if s.isLarge && objstore.IsRefusal(s.err) { // a proxy may limit the size of a request
+		if isLargeSegment(s.bytes) && objstore.IsRefusal(s.err) { // a proxy may limit the size of a request
 			u.smallUntil = time.Now().Add(objstore.ConditionRetry)
 		}
 		return s.err
@@ -184,6 +184,9 @@ func (u *Uploader) finishSegment(ctx context.Context, h *Manifest, s *segmentUpl
 	u.indexer.add(s.LogSegment, s.recs)
 	u.sums.add(ctx, u.Archive, s.LogSegment, s.recs)
 	u.noteSent(s.LogSegment)
+	if u.OnSegment != nil {
+		u.OnSegment(s.LogSegment, s.bytes)
+	}
 	h.Timelines[len(h.Timelines)-1].To = TimedPos{s.To, s.Time}
 	u.take(h.clone())
 	if err := u.write(ctx, h); err != nil {

@@ -142,6 +142,9 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]restore.Cover{}}
 	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastBreak: a.lastBreak, Activation: a.activation,
 		Veto: host.Service.Twin, Doubt: a.doubtOriginal}
+	a.up.OnSegment = func(segment archive.LogSegment, bytes int64) {
+		host.Service.toCount.add(v.UUID(), newSegments, sentSegment{segment, bytes})
+	}
 	a.noBaseSince = time.Now()
 	a.keepsRecords.Store(true) // keep records for the archive until the first round decides
 	a.keep.Store(host.KeepBytes)
@@ -464,11 +467,7 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 	}
 	defer release()
 	unsaved := a.proving.unsaved.Swap(false)
-	before, _ := a.up.End()
 	gap, err := a.up.Send(ctx)
-	if end, _ := a.up.End(); end.Pos != before.Pos {
-		a.host.Service.toCount.add(a.v.UUID(), newSegments)
-	}
 	if unsaved && err != nil {
 		a.proving.unsaved.Store(true)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,7 +28,7 @@ const publishEvery = 10 * time.Second
 // countedDirs are the directories of a volume that grow with its data.
 var countedDirs = []string{objstore.SegmentsDir, objstore.ChunksDir, objstore.BasesDir, objstore.IndexDir, objstore.SumsDir}
 
-// countScope says which objects a count lists. A greater scope includes a lesser one, and zero means no count.
+// countScope says which objects a count covers. A greater scope includes a lesser one, and zero means no count.
 type countScope int
 
 const (
@@ -35,26 +36,45 @@ const (
 	allObjects
 )
 
+// sentSegmentsMax bounds the uploads that a request remembers. A listing finds the earlier ones.
+const sentSegmentsMax = 1024
+
+// sentSegment is a log segment that this server has uploaded.
+type sentSegment struct {
+	archive.LogSegment
+	bytes int64
+}
+
+// countRequest says how this server has changed one volume's backups.
+type countRequest struct {
+	scope countScope
+	sent  []sentSegment // oldest first
+}
+
 // countRequests has the volumes whose backups this server has changed. It is safe for concurrent use.
 type countRequests struct {
-	mu     sync.Mutex
-	scopes map[record.VolumeID]countScope
+	mu       sync.Mutex
+	byVolume map[record.VolumeID]countRequest
 }
 
-func (r *countRequests) add(id record.VolumeID, scope countScope) {
+func (r *countRequests) add(id record.VolumeID, scope countScope, sent ...sentSegment) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.scopes == nil {
-		r.scopes = map[record.VolumeID]countScope{}
+	if r.byVolume == nil {
+		r.byVolume = map[record.VolumeID]countRequest{}
 	}
-	r.scopes[id] = max(r.scopes[id], scope)
+	q := r.byVolume[id]
+	if len(q.sent)+len(sent) > sentSegmentsMax {
+		q.sent = nil
+	}
+	r.byVolume[id] = countRequest{max(q.scope, scope), append(q.sent, sent...)}
 }
 
-func (r *countRequests) take() (scopes map[record.VolumeID]countScope) {
+func (r *countRequests) take() (byVolume map[record.VolumeID]countRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	scopes, r.scopes = r.scopes, nil
-	return scopes
+	byVolume, r.byVolume = r.byVolume, nil
+	return byVolume
 }
 
 // Recount has a volume's backups counted again within two minutes, if the volume belongs to a project.
@@ -63,9 +83,9 @@ func (s *Service) Recount(id record.VolumeID) { s.toCount.add(id, allObjects) }
 // counter is the state of the job that counts. Only that job uses it.
 type counter struct {
 	*Service
-	location string                         // the archive's
-	since    time.Time                      // since when this server has used that archive
-	waiting  map[record.VolumeID]countScope // requests wait for one step, because listings may lag
+	location string                           // the archive's
+	since    time.Time                        // since when this server has used that archive
+	waiting  map[record.VolumeID]countRequest // requests wait for one step, because listings may lag
 }
 
 func (s *Service) addCountJob(runner *jobs.Runner) {
@@ -91,14 +111,15 @@ func (c *counter) step(ctx context.Context) (err error) {
 	for _, v := range t.VolumesWhere(func(v *directory.Volume) bool { return v.State == directory.Living || v.IsRemoved() }) {
 		p, found := t.ProjectOfVolume(v.ID)
 		use := c.metadata().ArchiveUseOf(v.ID) // another server may have counted meanwhile
-		scope := requested[v.ID]
+		scope := requested[v.ID].scope
 		if !c.cluster.Door && c.isOutdated(use, sums[p.ID].IsExceeded(), c.cluster.Wall()) {
 			scope = allObjects
 		}
 		if !found || scope == 0 || c.Options() != o {
 			continue
 		}
-		if next, failed := c.count(ctx, &archive.Archive{Store: o.Store, Volume: v.ID}, use, scope); failed == nil {
+		sent := slices.Concat(requested[v.ID].sent, c.waiting[v.ID].sent)
+		if next, failed := c.count(ctx, &archive.Archive{Store: o.Store, Volume: v.ID}, use, scope, sent); failed == nil {
 			counts = append(counts, directory.EntryOf(next))
 		} else {
 			c.toCount.add(v.ID, scope)
@@ -121,14 +142,16 @@ func (c *counter) isOutdated(use directory.ArchiveUse, beyondBound bool, now tim
 	return beyondBound && use.Bytes > 0 && now.Sub(use.Listed).Abs() >= recountEvery
 }
 
-// count returns the count that follows use.
-func (c *counter) count(ctx context.Context, a *archive.Archive, use directory.ArchiveUse, scope countScope) (directory.ArchiveUse, error) {
+// count returns the count that follows use. It lists the store only if adding this server's uploads is not enough.
+func (c *counter) count(ctx context.Context, a *archive.Archive, use directory.ArchiveUse, scope countScope, sent []sentSegment) (directory.ArchiveUse, error) {
 	now := c.cluster.Wall().UTC()
 	use.Version = max(use.Version+1, uint64(max(0, now.UnixMicro())))
 	dirs := []string{objstore.SegmentsDir}
 	if scope == allObjects || use.Archive != c.location {
 		dirs = countedDirs
 		use = directory.ArchiveUse{Volume: a.Volume, Version: use.Version, Archive: c.location, Listed: now}
+	} else if sum, ok := addSent(use, sent); ok {
+		return sum, nil
 	}
 	after := use.LastSegment
 	for _, dir := range dirs {
@@ -144,4 +167,21 @@ func (c *counter) count(ctx context.Context, a *archive.Archive, use directory.A
 		}
 	}
 	return use, nil
+}
+
+// addSent adds the segments that use does not include yet. It returns false unless they continue the counted ones, as
+// after a restart or another server's uploads.
+func addSent(use directory.ArchiveUse, sent []sentSegment) (directory.ArchiveUse, bool) {
+	for _, s := range sent {
+		name := s.ObjectName()
+		if name <= use.LastSegment {
+			continue
+		}
+		if last, ok := archive.ParseSegment(use.LastSegment); !ok || last.To != s.From {
+			return use, false
+		}
+		use.Bytes += s.bytes
+		use.LastSegment = name
+	}
+	return use, len(sent) > 0
 }
