@@ -118,17 +118,24 @@ func TestArchiveBoundAllowsEveryBaseThatPruningNeeds(t *testing.T) {
 }
 
 func TestArchiveBoundAllowsRepairs(t *testing.T) {
+	for _, lost := range []string{objstore.ChunksDir, objstore.BasesDir} {
+		t.Run(lost, func(t *testing.T) { checkRepairWhilePaused(t, lost) })
+	}
+}
+
+// checkRepairWhilePaused empties one directory of a paused volume's backups.
+func checkRepairWhilePaused(t *testing.T, lost string) {
 	o := uploader.Options{Bases: 6 * time.Minute}
 	inArchivedSite(t, 1, o, func(ctx context.Context, s *site) {
 		a := &archive.Archive{Store: s.Servers[0].Uploader().Options().Store, Volume: s.Servers[0].Volume("ci-db").UUID()}
-		dir := a.Dir(objstore.ChunksDir)
-		chunks, err := objstore.ListObjects(ctx, a.Store, dir)
-		s.Must(chunks, err)
-		for _, chunk := range chunks {
-			s.Must(chunk, a.Store.Delete(ctx, objstore.Join(dir, chunk.Name)))
+		dir := a.Dir(lost)
+		objects, err := objstore.ListObjects(ctx, a.Store, dir)
+		s.Must(objects, err)
+		for _, object := range objects {
+			s.Must(object, a.Store.Delete(ctx, objstore.Join(dir, object.Name)))
 		}
 		time.Sleep(o.Bases)
-		if chunks, err := objstore.ListObjects(ctx, a.Store, dir); len(chunks) == 0 {
+		if objects, err := objstore.ListObjects(ctx, a.Store, dir); len(objects) == 0 {
 			s.T.Errorf("the damaged base has no successor: %v", err)
 		}
 		s.mustFill("ci-db")

@@ -86,6 +86,9 @@ func (a *Archiver) audit(ctx context.Context, now time.Time) error {
 	if usable != nil && (a.usable == nil || *usable != *a.usable) {
 		a.base.failed = nil // forget this server's failure, because another server may have made the base
 	}
+	damaged := a.audited.suspect != nil && a.audited.suspect.confirmed
+	gone := a.usable != nil && !slices.Contains(bases, *a.usable)
+	a.base.lost = usable == nil && (a.base.lost || damaged || gone)
 	end, _ := a.up.End()
 	a.audited.time = now
 	a.audited.end = end.Pos

@@ -26,6 +26,8 @@ type baseWork struct {
 	tries     int                // consecutive failed attempts
 	// triedDeleting is set once this server knows whether the store lets it delete expired backups.
 	triedDeleting bool
+	// lost is set from when an audit finds the usable base damaged or gone, until an audit finds another.
+	lost bool
 }
 
 var errRollsBack = errors.New("the volume is in the middle of a rollback")

@@ -54,11 +54,10 @@ func (a *Archiver) decidePause(now time.Time) {
 
 func (a *Archiver) isPaused() bool { return a.pause.Load() != nil }
 
-// mustRepair reports whether the newest base is damaged or wrong. A paused project gets a new one, because the volume may
+// mustRepair reports whether the newest base is damaged, gone or wrong. A paused project gets a new one, because the volume may
 // have no other backup.
 func (a *Archiver) mustRepair(now time.Time) bool {
-	damaged := a.rank == 0 && a.audited.suspect != nil && a.audited.suspect.confirmed
-	return (damaged || a.isMendingDue()) && a.baseDue(now)
+	return (a.rank == 0 && a.base.lost || a.isMendingDue()) && a.baseDue(now)
 }
 
 // mustRenew reports whether pruning needs a new base, and this server can make one once it has sent the records. baseDue
