@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -14,6 +15,32 @@ func readability(l *Log, seq record.Seq) [4]any {
 	_, err := l.Get(seq)
 	outlineErr := l.Outlines(seq, seq, func(o Outline) error { outline = o; return nil })
 	return [4]any{err == nil, lastingDamage(err), outline, lastingDamage(outlineErr)}
+}
+
+func TestPlaceholderLayoutIsStable(t *testing.T) {
+	source := mustLog(t, mustOpen(t, options(t, vfs.NewMem())), vol1)
+	for i, payload := range []string{"loses its outline", "intact", "keeps its outline"} {
+		r := record.NewWrite(4096, []byte(payload))
+		r.Volume = vol1
+		r.Seal(epoch, source.Last(), 1_700_000_000_000_000_000)
+		mustWrite(t, source, Batch{Records: []*record.Record{r}, Pack: i == 2})
+	}
+	noError(t, dbOf(source.j).Set(recordKey(vol1, 1, 1), []byte("damage"), nil))
+	noError(t, source.j.fs.Remove(source.j.packs.path(source.packs[0].number)))
+	mem := vfs.NewMem()
+	j := mustOpen(t, options(t, mem))
+	c, err := j.BeginCopy(source)
+	noError(t, err)
+	c.CarryDamage(func(*CorruptError) {})
+	_, err = c.Finish()
+	noError(t, err)
+	got := dump(t, j)
+	for _, name := range packedFiles(t, mem) {
+		b, err := mem.UnsafeGetFileDataBuffer("journal/" + name)
+		noError(t, err)
+		got += fmt.Sprintf("%s\n%x\n", name, b)
+	}
+	compareGolden(t, "testdata/layout-4-placeholders.txt", got)
 }
 
 func TestCopyCarriesDamageAsDamage(t *testing.T) {
