@@ -25,6 +25,7 @@
 //	Delta      the blocks of a snapshot, for another server          delta.go
 //	Incoming   stores the blocks that come from another server       incoming.go, layers.go
 //	Found      reads the snapshots of a copy that no longer runs     found.go
+//	Verifier   compares their blocks with the old checksums          found_verify.go
 //	Check      reads all old contents after a scrub                  check.go
 //	Offers     what may go when the server needs space               space.go, hold.go
 //	Compact    frees the contents of removed snapshots               compact.go, waste.go, overlap.go

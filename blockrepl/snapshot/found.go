@@ -44,6 +44,9 @@ func (f *Found) Newest() (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
+// Passed returns the number through which no record takes a snapshot again.
+func (f *Found) Passed() record.Seq { return f.state.Passed }
+
 // End returns the number of the last record of the old contents.
 func (f *Found) End() record.Seq { return f.log.Last().Seq }
 

@@ -1,8 +1,6 @@
 package snapshot
 
 import (
-	"slices"
-
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -16,10 +14,15 @@ func (p *Store) WillTake(applied record.Seq) bool {
 	p.mu.Lock()
 	passed := p.snapshots.Passed
 	p.mu.Unlock()
-	log := p.o.Records()
-	from, to := max(applied+1, passed+1, log.First()), log.Last().Seq
+	seq, err := FirstTaking(p.o.Records(), max(applied, passed))
+	return err != nil || seq != 0
+}
+
+// FirstTaking returns the first record above the number after that takes a snapshot, or 0.
+func FirstTaking(log *journal.Log, after record.Seq) (record.Seq, error) {
+	from, to := max(after+1, log.First()), log.Last().Seq
 	if from > to {
-		return false
+		return 0, nil
 	}
 	var marks []record.Seq
 	err := log.Headers(from, to, func(h *record.Header) error {
@@ -28,14 +31,19 @@ func (p *Store) WillTake(applied record.Seq) bool {
 		}
 		return nil
 	})
-	return err != nil || slices.ContainsFunc(marks, func(seq record.Seq) bool {
+	if err != nil {
+		return 0, err
+	}
+	for _, seq := range marks {
 		rec, err := log.Get(seq)
 		if err != nil {
-			return true
+			return 0, err
 		}
-		b := writers.CommandOf(rec)
-		return b != nil && !b.Remove && !b.Done && b.Existing == ""
-	})
+		if b := writers.CommandOf(rec); b != nil && !b.Remove && !b.Done && b.Existing == "" {
+			return seq, nil
+		}
+	}
+	return 0, nil
 }
 
 // SkipUnapplied keeps the journal's records after applied from taking snapshots, also after a restart. Load does the same

@@ -1,8 +1,11 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
@@ -14,33 +17,64 @@ import (
 )
 
 // Comes from: `volume recover`. Does: checks that the journal beside a found image has the old contents of the blocks that
-// were written after its last checkpoint. It reads only such blocks. Goes to: package storage.
+// were written after its last checkpoint. It then verifies the other blocks. Goes to: package storage.
+
+// verifyFoundMax bounds the reading of a whole found image, so that a large one is recovered within the command's timeout.
+const verifyFoundMax = 20 * time.Second
 
 // CheckOldContents returns snapshot.ErrOverwritten if the snapshots of a found image would have wrong bytes. Any other
 // error means that it cannot tell.
 func (h *Host) CheckOldContents(ctx context.Context, f *disks.Found, log *stores.FoundLog) error {
 	st, id, hard := log.Store, log.Log.Volume(), &log.Start.Hard
-	if hard.State.IsZero() { // an interrupted recovery has checked them
-		return nil
-	}
 	c, err := foundCopyIn(f, log)
-	if errors.Is(err, stores.ErrNoLog) {
-		return nil
-	} else if err != nil {
+	var newest snapshot.Snapshot
+	taken, passed := false, hard.Checkpoint
+	switch {
+	case errors.Is(err, stores.ErrNoLog):
+	case err != nil:
 		return err
-	}
-	if st.LogsElsewhere() && st.StampRefutes(id, c.End()) {
+	case !hard.State.IsZero() && st.LogsElsewhere() && st.StampRefutes(id, c.End()):
 		return snapshot.ErrOverwritten
+	default:
+		newest, taken = c.Newest()
+		passed = max(passed, c.Passed())
 	}
-	newest, ok := c.Newest()
-	if !ok {
-		return nil
+	untaken, untakenErr := snapshot.FirstTaking(log.Log, passed)
+	switch {
+	case !taken && untaken == 0:
+		return untakenErr
+	case hard.State.IsZero():
+		return errors.New("they come from an interrupted recovery, which has not kept their checksums")
 	}
 	img, err := h.openAtCheckpoint(&c)
 	if err != nil {
 		return err
 	}
 	defer img.Close() // nothing was written
+	bounded, cancel := context.WithTimeoutCause(ctx, verifyFoundMax, fmt.Errorf("reading the image takes more than %v", verifyFoundMax))
+	defer cancel()
+	verifier := snapshot.Verifier{Image: img, Records: log.Log, Checkpoint: hard.Checkpoint}
+	if taken {
+		err = c.read(newest, img, func(v *snapshot.View) error {
+			if err := checkLateWrites(ctx, log, img, v); err != nil {
+				return err
+			}
+			if st.LogsElsewhere() && !st.StampConfirms(id, apply.SumsStamp(hard.Image), c.End()) {
+				return errUnconfirmed
+			}
+			return verifier.Taken(bounded, v)
+		})
+	}
+	if err == nil && untaken != 0 {
+		err = verifier.Untaken(bounded, untaken)
+	}
+	return cmp.Or(err, untakenErr)
+}
+
+// checkLateWrites returns snapshot.ErrOverwritten if newest lacks the old content of a block that is known to have been
+// written after the checkpoint.
+func checkLateWrites(ctx context.Context, log *stores.FoundLog, img *image.Image, newest *snapshot.View) error {
+	st, id, hard := log.Store, log.Log.Volume(), &log.Start.Hard
 	latest, err := st.Sums.OpenLatest(id, apply.SumsStamp(hard.Image))
 	if err != nil {
 		return err
@@ -65,5 +99,5 @@ func (h *Host) CheckOldContents(ctx context.Context, f *disks.Found, log *stores
 	if err != nil {
 		return err
 	}
-	return c.read(newest, img, func(v *snapshot.View) error { return v.CheckSaved(ctx, &writes) })
+	return newest.CheckSaved(ctx, &writes)
 }

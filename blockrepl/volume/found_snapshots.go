@@ -20,7 +20,10 @@ import (
 //
 // Rejected: keeping the old contents while a resync rewrites the found image. A block that had rotted would be saved as right.
 
-var errUnverified = errors.New("some blocks of the found image have no checksum")
+var (
+	errUnverified  = errors.New("some blocks of the found image have no checksum")
+	errUnconfirmed = errors.New("the journal beside the found image may have lost old contents of snapshots")
+)
 
 // foundCopy is a found image with its logs.
 type foundCopy struct {
@@ -127,7 +130,7 @@ func (fi foundImages) readFrom(c *foundCopy, b snapshot.Snapshot, use func(*snap
 		return err
 	}
 	if st.LogsElsewhere() && !st.StampConfirms(id, stamp, c.End()) {
-		return errors.New("the journal beside the found image may have lost old contents of snapshots")
+		return errUnconfirmed
 	}
 	img, err := fi.v.host.openAtCheckpoint(c)
 	if err != nil {

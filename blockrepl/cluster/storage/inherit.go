@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -11,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -23,14 +25,38 @@ func withoutLog(why error) string {
 	return fmt.Sprintf("the volume lacks its last writes and its snapshots: %v", why)
 }
 
-// PlanInheritance is the dry run of Inherit. It does not read the image.
-func (s *Storage) PlanInheritance(path string, acceptLoss bool) (warning string, err error) {
+func withoutSnapshots(why error) string {
+	return fmt.Sprintf("the volume lacks its snapshots: %v", why)
+}
+
+// snapshotWarning returns the warning for a result of CheckOldContents, or "".
+func snapshotWarning(why error) string {
+	switch {
+	case why == nil:
+		return ""
+	case errors.Is(why, snapshot.ErrOverwritten):
+		return withoutSnapshots(why)
+	}
+	return fmt.Sprintf("the snapshots could not be verified, so check their contents before you use them: %v", why)
+}
+
+// PlanInheritance is the dry run of Inherit. Without readImage, it only checks that the image has a log.
+func (s *Storage) PlanInheritance(ctx context.Context, path string, acceptLoss, readImage bool) (warning string, err error) {
 	f, err := s.foundAt(path)
 	if err != nil {
 		return "", err
 	}
-	_, err = s.host.Stores.LogOf(&f.on)
-	return judgeLogError(err, acceptLoss)
+	if _, err := s.host.Stores.LogOf(&f.on); err != nil || !readImage {
+		return judgeLogError(err, acceptLoss)
+	}
+	if slices.ContainsFunc(s.host.All(), func(v *volume.Volume) bool { return s.host.Disks.LeadsTo(v.Path(), f.Path) }) {
+		return "a copy has the image open, so a dry run cannot check its last writes and its snapshots", nil
+	}
+	log, err := s.matchingLog(&f)
+	if err != nil {
+		return judgeLogError(err, acceptLoss)
+	}
+	return snapshotWarning(s.host.CheckOldContents(ctx, &f.on, log)), nil
 }
 
 // judgeLogError turns the reason why a log cannot be inherited into a warning if the recovery may continue without it.
@@ -72,9 +98,7 @@ func (s *Storage) copyLogs(ctx context.Context, f *Found, log *stores.FoundLog, 
 		return "", ctx.Err()
 	}
 	if !errors.Is(why, snapshot.ErrOverwritten) {
-		if why != nil {
-			warning = fmt.Sprintf("the snapshots could not be verified, so check their contents before you use them: %v", why)
-		}
+		warning = snapshotWarning(why)
 		why = s.host.Stores.Inherit(ctx, log, heir, true)
 		if why == nil || !acceptLoss {
 			return warning, why
@@ -88,7 +112,7 @@ func (s *Storage) copyLogs(ctx context.Context, f *Found, log *stores.FoundLog, 
 	if err == nil {
 		err = s.host.Stores.Inherit(ctx, log, heir, false)
 	}
-	return fmt.Sprintf("the volume lacks its snapshots: %v", why), err
+	return withoutSnapshots(why), err
 }
 
 // matchingLog returns the log of a found image, unless the image was changed without it, for example by mounting it.

@@ -92,9 +92,55 @@ func TestLogIsNotAppliedToAnImageThatWasChangedWithoutIt(t *testing.T) {
 		l.spoil(c, l.image(c), 0, l.content)
 		l.reinstall(c)
 		l.is("v", client.StateUnreachable)
-		_, err := l.operator().Recover(t.Context(), client.RecoverRequest{Volume: "v"})
-		l.wantText(err, "cannot be recovered", "--accept-loss")
+		for _, dryRun := range []bool{true, false} {
+			_, err := l.operator().Recover(t.Context(), client.RecoverRequest{Volume: "v", DryRun: dryRun})
+			l.wantText(err, "cannot be recovered", "--accept-loss")
+		}
 		l.wantText(l.recover(client.RecoverRequest{Volume: "v", AcceptLoss: true}).Warnings, "lacks its last writes and its snapshots")
+		l.holds("v", c)
+	})
+}
+
+// forgetLateWrite takes a snapshot on c, and overwrites a block. It puts these directories of the store back to the time
+// before that write, and reinstalls c.
+func (l *lab) forgetLateWrite(dirs ...string) {
+	l.create(client.CreateRequest{}, "c")
+	time.Sleep(10 * time.Second) // past a checkpoint
+	l.Must(l.operator().Bookmark(l.T.Context(), "v", client.BookmarkRequest{Name: "old"}))
+	time.Sleep(10 * time.Second)
+	l.Kill(c)
+	store, older := path.Dir(l.image(c)), vfs.NewMem()
+	for _, name := range dirs {
+		dir := path.Join(store, name)
+		l.Must(vfs.Clone(l.drive(c).Files().FS, older, dir, dir))
+	}
+	l.Start(c)
+	l.is("v", client.StateHealthy)
+	l.write(c, "v", 5*4096, bytes.Repeat([]byte("late"), 1024)) // no sample covers this block
+	time.Sleep(10 * time.Second)
+	l.Kill(c)
+	for _, name := range dirs {
+		dir := path.Join(store, name)
+		l.Must(nil, l.drive(c).Files().FS.RemoveAll(dir))
+		l.Must(vfs.Clone(older, l.drive(c).Files().FS, dir, dir))
+	}
+	l.reinstall(c)
+	time.Sleep(time.Minute)
+}
+
+// recoversWithWarning checks that the dry run and the recovery both warn.
+func (l *lab) recoversWithWarning(want ...string) {
+	l.T.Helper()
+	for _, dryRun := range []bool{true, false} {
+		l.wantText(l.recover(client.RecoverRequest{Volume: "v", NoMajority: true, DryRun: dryRun}).Warnings, want...)
+	}
+}
+
+// Bug: only blocks with a newer checksum were read, so the wrong snapshot was inherited without a warning.
+func TestRecoveryWarnsIfTheChecksumsWentBackWithTheJournal(t *testing.T) {
+	inLab(t, 3, func(t *testing.T, l *lab) {
+		l.forgetLateWrite("journal", "sums")
+		l.recoversWithWarning("could not be verified", "not those that were written")
 		l.holds("v", c)
 	})
 }
@@ -102,23 +148,8 @@ func TestLogIsNotAppliedToAnImageThatWasChangedWithoutIt(t *testing.T) {
 // Bug: the snapshot was inherited, and showed the later write.
 func TestRecoveryLeavesOutSnapshotsWhoseJournalWentBack(t *testing.T) {
 	inLab(t, 3, func(t *testing.T, l *lab) {
-		l.create(client.CreateRequest{}, "c")
-		time.Sleep(10 * time.Second) // past a checkpoint
-		l.Must(l.operator().Bookmark(t.Context(), "v", client.BookmarkRequest{Name: "old"}))
-		time.Sleep(10 * time.Second)
-		l.Kill(c)
-		dir, older := path.Join(path.Dir(l.image(c)), "journal"), vfs.NewMem()
-		l.Must(vfs.Clone(l.drive(c).Files().FS, older, dir, dir))
-		l.Start(c)
-		l.is("v", client.StateHealthy)
-		l.write(c, "v", 5*4096, bytes.Repeat([]byte("late"), 1024)) // no sample covers this block
-		time.Sleep(10 * time.Second)
-		l.Kill(c)
-		l.Must(nil, l.drive(c).Files().FS.RemoveAll(dir))
-		l.Must(vfs.Clone(older, l.drive(c).Files().FS, dir, dir))
-		l.reinstall(c)
-		time.Sleep(time.Minute)
-		l.wantText(l.recover(client.RecoverRequest{Volume: "v", NoMajority: true}).Warnings, "lacks its snapshots", "went back in time")
+		l.forgetLateWrite("journal")
+		l.recoversWithWarning("lacks its snapshots", "went back in time")
 		l.holds("v", c)
 		if got := l.snapshots(c).Snapshots(); len(got) > 0 {
 			t.Errorf("the volume has the snapshots %+v", got)

@@ -179,7 +179,7 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	if err := s.checkQuota(&p, &o); err != nil {
 		return r, err
 	}
-	loss, err := s.server.Storage().PlanInheritance(p.Image.Path, q.AcceptLoss)
+	loss, err := s.server.Storage().PlanInheritance(ctx, p.Image.Path, q.AcceptLoss, q.DryRun)
 	if err != nil {
 		return r, fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: %w", lifecycle.ErrInUse, err))
 	}
