@@ -233,7 +233,7 @@ func (r *Replica) shed() {
 	if full.IsZero() {
 		return
 	}
-	r.shedAbove(max(0, least/4), full, least < 2*SpaceReserve) // to free less is not worth a resync
+	r.shedAbove(max(0, least/4), full, least < spaceLowJoined) // to free less is not worth a resync
 }
 
 // onShed spares a server that is catching up, whose resync would otherwise begin again and again.

@@ -95,6 +95,66 @@ func TestStatusNamesTheSpaceThatALargeChangeNeeds(t *testing.T) {
 	}
 }
 
+// The records for a server that is catching up go before named snapshots would. The resync that follows completes, although
+// space stays short and the client writes.
+func TestRecordsForAJoinedServerGoBeforeSnapshots(t *testing.T) {
+	const scarce = SpaceReserve + 80<<20 // reclaim.Disk.Scarce
+	c := newLargeCluster(t, 2, roster.Continue)
+	for _, n := range c.nodes {
+		n.cfg.Create.Keep = 1 << 30
+	}
+	c.start("a", "b")
+	c.pass(time.Second)
+	a, b := c.node("a"), c.node("b")
+	conn := a.open("db", 1)
+	large := noise(4 << 20)
+	writeAndLeave := func(writes int, free int64) (kept int64) {
+		for range writes {
+			op := &Op{Conn: conn, Rec: record.NewWrite(0, large)}
+			a.step(Submit{[]*Op{op}})
+			c.pass(10 * time.Millisecond)
+			a.mustComplete(op)
+		}
+		a.step(ImageSynced{Seq: a.r.applied})
+		a.step(Space{Free: free})
+		c.pass(200 * time.Millisecond)
+		return a.r.keptBytes.Above(a.base.Seq)
+	}
+	thaw := func() {
+		b.frozen = false
+		(&script{t: t, c: c}).fsync(b)
+		c.pass(time.Second)
+	}
+	writeAndLeave(1, 1<<40)
+	c.kill("b")
+	c.pass(3 * time.Second)
+	b.replace()
+	b.slowCopy = true
+	c.start("b")
+	c.pass(time.Second)
+
+	b.frozen = true
+	if kept := writeAndLeave(10, spaceLow-1); kept < 40<<20 {
+		t.Fatalf("only %d bytes are kept, although no snapshot is in danger", kept)
+	}
+	if kept := writeAndLeave(0, scarce+8<<20); kept > 0 {
+		t.Fatalf("%d bytes are kept, although snapshots are about to go", kept)
+	}
+	thaw()
+	c.link(a, b)
+	c.pass(time.Second)
+
+	task := b.tasks[len(b.tasks)-1]
+	b.frozen = true
+	if kept := writeAndLeave(4, scarce); kept < 16<<20 {
+		t.Fatalf("only %d bytes are kept for a resync that lags a little", kept)
+	}
+	thaw()
+	b.step(ResyncProgress{Task: task.ID, Offset: task.Size, Applied: a.r.applied, Done: true})
+	c.pass(10 * time.Second)
+	a.want(health.Healthy)
+}
+
 // newLargeCluster is newCluster with a volume that can take the largest write.
 func newLargeCluster(t *testing.T, n int, policy roster.OnDegraded) *cluster {
 	c := newCluster(t, n, policy)

@@ -2,7 +2,7 @@
 //
 //	free space     what goes
 //	below Ample    unused journal files; former copies; history; automatic snapshots
-//	               records for absent servers: the volume's master drops them (replica/space.go)
+//	               records for absent servers, then for those catching up: the master drops them (replica/space.go)
 //	below Scarce   the contents of removed snapshots, if a compaction fits; then the records of changed blocks;
 //	               then removed volumes, if that may save a named snapshot; then named snapshots that are not held
 //	below Need     nothing: clients wait, and the disk counts as full
@@ -66,8 +66,8 @@ const (
 	// is left for client writes and for the records that absent servers need.
 	ampleReserves = 8
 	// scarceMargin is how far Scarce lies above Need. It puts Scarce between two levels of free space that a master
-	// uses: the level at which it readmits a full server, and the level at which it drops the records for an absent
-	// server.
+	// uses: the level at which it readmits a full server, and the level at which it drops the records for a server
+	// that is catching up.
 	scarceMargin = 80 << 20
 )
 
