@@ -29,7 +29,14 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if err := l.vetFormerCopy(ctx, e.UUID); err != nil && !again {
 		return err
 	}
-	losesVote := again && l.mustGiveUpVote(ctx, e.UUID) // check before locking the name, because this asks the members
+	losesVote := false
+	if again {
+		var err error
+		losesVote, err = l.mustGiveUpVote(ctx, e.UUID) // check before locking the name, because this asks the members
+		if err != nil {
+			return err
+		}
+	}
 	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return err

@@ -64,19 +64,48 @@ func (l *Volumes) hasNewDataDirectory(d *directory.Volume, id record.ServerID) b
 }
 
 // mustGiveUpVote reports whether this server, which lacks a volume, may have deleted it before an undelete. If half of the
-// voters or more have done so, it keeps its vote, because the rest could elect nobody. isDispensable and checkUndelete
-// guard that case.
-func (l *Volumes) mustGiveUpVote(ctx context.Context, id record.VolumeID) bool {
+// voters or more have done so, the rest could elect nobody. It then keeps its vote, unless a member may be outdated. After
+// an error the server must not rejoin yet.
+func (l *Volumes) mustGiveUpVote(ctx context.Context, id record.VolumeID) (bool, error) {
 	const removalAndUndelete = 2 // renames count as changes too, and the entry does not tell them apart
 	d, _ := l.listing(id)
 	seated := slices.ContainsFunc(d.Members, func(m directory.Seat) bool {
 		return m.ID == l.ID && (!m.Voteless || !m.Incarnation.IsZero())
 	})
 	if d.Change < removalAndUndelete || !seated || l.hasNewDataDirectory(&d, l.ID) {
-		return false
+		return false, nil
 	}
 	deleted := l.findCopies(ctx, d).deleted
-	return !d.Blocks(func(member record.ServerID) bool { return slices.Contains(deleted, member) })
+	if !d.Blocks(func(member record.ServerID) bool { return slices.Contains(deleted, member) }) {
+		return true, nil
+	}
+	var rest []record.ServerID
+	for _, m := range d.Members {
+		if m.Role != roster.Async && !slices.Contains(deleted, m.ID) {
+			rest = append(rest, m.ID)
+		}
+	}
+	return mayHaveMissedRoster(&d, l.askRosters(ctx, &d, rest))
+}
+
+// mayHaveMissedRoster reports whether one of the replies may be older than another, or than the roster in the directory.
+// It returns an error if that depends on a member that has not answered.
+func mayHaveMissedRoster(d *directory.Volume, replies relay.Replies[roster.Roster]) (missed bool, err error) {
+	for _, r := range replies {
+		isNewer := func(o relay.Reply[roster.Roster]) bool { return o.Err == nil && o.Answer.Compare(&r.Answer) > 0 }
+		switch _, old := errors.AsType[*relay.UnsupportedError](r.Err); {
+		case old: // 0.5.0 does not tell its roster, but neither of two members can miss one
+			missed = len(d.Members) > 2
+		case r.Err != nil:
+			err = fmt.Errorf("this server has deleted its copy of volume %s, and needs server %s to tell whether the other copies are up to date: %w", d.Name, r.From, r.Err)
+		case !r.Answer.IsZero():
+			missed = d.CompareRoster(r.Answer.Epoch, r.Answer.Number) > 0 || slices.ContainsFunc(replies, isNewer)
+		}
+		if missed {
+			return true, nil
+		}
+	}
+	return false, err
 }
 
 // dataMembers returns the members of d that are no witnesses.
@@ -121,48 +150,46 @@ func (l *Volumes) confirmCopies(ctx context.Context, d directory.Volume, force b
 	return l.findCopies(ctx, d).checkUndelete(&d, force)
 }
 
-// keptRoster returns the last roster of a removed volume, or the zero Roster if this server does not have the volume.
+// keptRoster returns the last roster of a removed or running volume, or the zero Roster if this server has none.
 func (l *Volumes) keptRoster(ctx context.Context, q subject) (last roster.Roster, err error) {
 	id := q.Entry.UUID
 	err = l.Locked(ctx, q.Entry.Name, func() error {
-		e, known := l.own(id)
-		if !known && !l.Has(id) {
+		if e, known := l.own(id); !known && !l.Has(id) || e.State == datadir.EntryGone {
 			return nil
 		}
-		if e.State == datadir.EntryRemoved {
-			if r := l.Server.LastRoster(id); r != nil {
-				last = *r
-				return nil
-			}
+		if r := l.Server.LastRoster(id); r != nil {
+			last = *r
+			return nil
 		}
-		return fmt.Errorf("volume %s is not removed yet, or its state cannot be read", q.Entry.Name)
+		if v := l.Server.ByID(id); v != nil {
+			last = v.State().Roster
+			return nil
+		}
+		return fmt.Errorf("the state of volume %s cannot be read", q.Entry.Name)
 	})
 	return last, err
 }
 
-// othersSuffice reports whether all members confirm that the removed volume d can be undeleted without this server's copy.
+// askRosters asks those of members that are not retired for their last roster of d.
+func (l *Volumes) askRosters(ctx context.Context, d *directory.Volume, members []record.ServerID) relay.Replies[roster.Roster] {
+	return rosterPart.Within(l.PeerTimeout).All(ctx, l.Relay, slices.DeleteFunc(slices.Clone(members), l.isRetired), named(d.Name, d.ID))
+}
+
+// othersSuffice reports whether another member confirms that it keeps the removed volume d with all its writes.
 func (l *Volumes) othersSuffice(ctx context.Context, d *directory.Volume) bool {
 	rosters := map[record.ServerID]roster.Roster{}
-	for _, r := range rosterPart.Within(l.PeerTimeout).All(ctx, l.Relay, slices.DeleteFunc(d.MemberIDs(), l.isRetired), named(d.Name, d.ID)) {
-		if r.Err != nil {
-			return false
-		}
-		if !r.Answer.IsZero() {
+	for _, r := range l.askRosters(ctx, d, d.MemberIDs()) {
+		if r.Err == nil && !r.Answer.IsZero() {
 			rosters[r.From] = r.Answer
 		}
 	}
 	return isDispensable(l.ID, rosters)
 }
 
-// isDispensable reports whether another copy is in sync, and no member's roster is older than that of self. rosters has
-// the members that keep the volume.
+// isDispensable reports whether another copy is in sync by the newest roster. rosters has the members that keep the volume.
 func isDispensable(self record.ServerID, rosters map[record.ServerID]roster.Roster) bool {
-	own := rosters[self]
-	newest := own
+	var newest roster.Roster
 	for _, r := range rosters {
-		if r.Compare(&own) < 0 {
-			return false
-		}
 		if r.Compare(&newest) > 0 {
 			newest = r
 		}

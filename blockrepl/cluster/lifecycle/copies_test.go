@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -100,7 +101,7 @@ func TestCopyIsDeletedAloneOnlyIfTheOthersHaveAllWrites(t *testing.T) {
 		section, everywhere bool
 	}{
 		"c knows of its exclusion":   {informed: "abc", inSync: "ab"},
-		"c has missed its exclusion": {informed: "ab", inSync: "ab", everywhere: true},
+		"c has missed its exclusion": {informed: "ab", inSync: "ab"},
 		"the outdated copy goes":     {full: 2, informed: "ab", inSync: "ab"},
 		"no other copy is in sync":   {informed: "abc", inSync: "a", everywhere: true},
 		"a tombstone stays":          {informed: "abc", inSync: "abc", section: true, everywhere: true},
@@ -133,6 +134,42 @@ func TestSilentMemberStopsAnUndeleteOnlyOfAVolumeThatIsGone(t *testing.T) {
 		found := copies{kept: row.kept}
 		if err := found.checkUndelete(&d, false); (err != nil) != row.refused || found.checkUndelete(&d, true) != nil {
 			t.Errorf("%+v: got %v", row, err)
+		}
+	}
+}
+
+func TestFullDiskCostsOnlyItsOwnCopyWhileAMemberIsSilent(t *testing.T) {
+	withRemoved(t, func(t *testing.T, w *world, e *datadir.Entry) {
+		w.at(2).kill()
+		everywhere, err := w.at(0).manager().DiscardCopyEarly(t.Context(), e)
+		w.at(2).start()
+		if a, b := w.at(0).manager().Keeps("db"), w.at(1).manager().Keeps("db"); err != nil || everywhere || a || !b {
+			t.Errorf("got %v, %v; a keeps its copy: %v, b: %v", everywhere, err, a, b)
+		}
+	})
+}
+
+func TestBlankMemberVotesOnlyIfNobodyHasMissedARoster(t *testing.T) {
+	type replies = relay.Replies[roster.Roster]
+	at := func(number uint64) relay.Reply[roster.Roster] {
+		return relay.Reply[roster.Roster]{Answer: roster.Roster{Number: number}}
+	}
+	for name, c := range map[string]struct {
+		members       int
+		replies       replies
+		missed, waits bool
+	}{
+		"all agree":            {members: 4, replies: replies{at(2), at(2)}},
+		"one is blank":         {members: 4, replies: replies{at(0), at(2)}},
+		"behind another":       {members: 4, replies: replies{at(2), at(3)}, missed: true},
+		"behind the directory": {members: 3, replies: replies{at(1)}, missed: true},
+		"one is silent":        {members: 4, replies: replies{{Err: errDead}, at(2)}, waits: true},
+		"0.5.0 in a pair":      {members: 2, replies: replies{{Err: &relay.UnsupportedError{}}}},
+		"0.5.0 among four":     {members: 4, replies: replies{{Err: &relay.UnsupportedError{}}, at(2)}, missed: true},
+	} {
+		d := directory.Volume{Seats: directory.Seats{Number: 2, Members: make([]directory.Seat, c.members)}}
+		if missed, err := mayHaveMissedRoster(&d, c.replies); missed != c.missed || (err != nil) != c.waits {
+			t.Errorf("%s: got %v, %v", name, missed, err)
 		}
 	}
 }

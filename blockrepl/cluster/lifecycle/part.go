@@ -33,7 +33,7 @@ var (
 	followPart   = part[listedEntry, relay.None]("follow")  // apply the volume's directory entry to the local copy
 	namePart     = part[command, relay.None]("name")        // refuse if another volume has the name To
 	usesPart     = part[subject, []string]("uses")          // by which old names are clients attached?
-	rosterPart   = part[subject, roster.Roster]("roster")   // what was the removed volume's last roster?
+	rosterPart   = part[subject, roster.Roster]("roster")   // what is the volume's last roster?
 	discardPart  = part[subject, relay.None]("discard")     // delete a removed volume for good
 	findPart     = part[subject, findReply]("find")         // is there a volume of this name or id, living or removed?
 )
