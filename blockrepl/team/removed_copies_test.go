@@ -110,3 +110,51 @@ func TestMemberThatDeletedTheVolumeElectsNoOutdatedCopy(t *testing.T) {
 		}
 	})
 }
+
+func TestUndeleteKeepsTheLastWriteAfterHalfOfTheVotersHaveDeletedTheVolume(t *testing.T) {
+	const a, b = 0, 1
+	for _, outdated := range []bool{true, false} {
+		inSite(t, 4, func(s *site) {
+			ctx, want := s.T.Context(), bytes.Repeat([]byte("last"), 1024)
+			s.Must(s.Operator(a).Create(ctx, "db", client.CreateRequest{SizeBytes: mib, Servers: []string{"a", "b", "c", "d"}}))
+			s.settle()
+			if outdated {
+				s.Kill(a)
+				s.settle()
+			}
+			conn := s.attachTo(b, "db")
+			conn.Write(0, want)
+			conn.Close()
+			s.settle()
+			s.Must(s.Operator(b).Remove(ctx, "db", client.RemoveRequest{NoMajority: true}))
+			s.settle()
+			if outdated {
+				s.Start(a)
+				s.settle()
+			}
+			for _, srv := range s.Servers[2:] {
+				srv.Lifecycle().Expire(ctx, lifecycle.RemovedKept)
+			}
+			s.Kill(b)
+			s.settle()
+			s.Must(s.Operator(a).Restore(ctx, "db", client.RestoreRequest{Force: true}))
+			s.settle()
+			s.settle()
+			if s.Servers[a].Volume("db").State().Serving {
+				s.T.Fatalf("a is elected without b; it is outdated: %v", outdated)
+			}
+			s.Start(b)
+			s.settle()
+			s.settle()
+			if outdated {
+				s.Must(s.Operator(b).Promote(ctx, "db", client.PromoteRequest{OldMasterDead: true}))
+				s.settle()
+			}
+			conn = s.attachTo(a, "db")
+			defer conn.Close()
+			if !bytes.Equal(conn.Read(0, len(want)), want) {
+				s.T.Errorf("the last write is lost; a was outdated: %v", outdated)
+			}
+		})
+	}
+}

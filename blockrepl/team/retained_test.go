@@ -58,7 +58,7 @@ func inSiteWith(t *testing.T, servers int, change func(*server.Options), body fu
 		}
 	}, func(t *testing.T, c *servertest.Cluster) {
 		s.Cluster = c
-		all := []int{0, 1, 2}[:servers]
+		all := []int{0, 1, 2, 3}[:servers]
 		c.Start(all...)
 		c.AwaitHealthy(all...)
 		team := func(name string) context.Context {
