@@ -113,12 +113,12 @@ func (v *Options) MemberValues() option.Values {
 
 // adoptFoundImage gives a copy that has no image a found image of the same volume, if a disk has one from another data
 // directory. The journal knows nothing of that image's content, so the copy is distrusted until a resync has compared
-// every block.
+// every block. An only copy that gets its own image back stays trusted.
 func (v opener) adoptFoundImage(start *saved.Start, o *image.Options) error {
 	set := v.host.Disks
 	if f, ok := set.HeadStart(v.idIn(start)); ok {
 		if vacant, empty := set.Vacant(o.Path); vacant {
-			if o.OnCreate != nil {
+			if o.OnCreate != nil && !v.isOwnImage(&f, start) {
 				if err := o.OnCreate(empty); err != nil {
 					return &image.Error{Op: "open", Path: o.Path, Err: err}
 				}
@@ -139,6 +139,17 @@ func (v opener) adoptFoundImage(start *saved.Start, o *image.Options) error {
 		}
 	}
 	return nil
+}
+
+// isOwnImage reports whether f is the image that a volume's only copy used last, so that only the link was lost. The
+// samples of the last checkpoint still check it, as at every start.
+func (v opener) isOwnImage(f *disks.Found, start *saved.Start) bool {
+	st := &start.Hard.State
+	onlyCopy := len(st.InSync) == 1 && st.HasInSync(v.host.ID)
+	current := f.Standing == client.StandingInSync && f.Epoch == st.Epoch && f.Roster == st.Number
+	besideLog := f.Incarnation == v.host.Data.Identity.Incarnation && f.Disk == v.Store().Disk
+	rival := slices.ContainsFunc(v.host.Disks.Found(), func(o disks.Found) bool { return o.Volume == f.Volume && o.Handle != f.Handle })
+	return onlyCopy && current && besideLog && !rival && f.Length >= f.Size
 }
 
 func (v opener) idIn(start *saved.Start) record.VolumeID {
@@ -187,7 +198,7 @@ func (v *Volume) checkNotFound() error {
 }
 
 // CheckNotSpared returns an error if a found image of the volume lies beside this copy. Declaring a blank or distrusted
-// copy valid would have that image deleted.
+// copy valid would give up the data of that image.
 func (v *Volume) CheckNotSpared() error {
 	f, found := v.host.Disks.FoundOf(v.ID())
 	_, adopted := v.host.Disks.Adopted(v.opt.Image)

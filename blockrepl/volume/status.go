@@ -47,6 +47,7 @@ type Local struct {
 	DiskNext      client.Advice         // the operator's next step, if the image's disk is the cause of Late
 	DiskFault     *DiskFault            // the error in Late in structured form, if it comes from the image's disk
 	Unseen        string                // why the image is distrusted, while it is being scanned for content
+	FoundImage    string                // the path of a found image of the volume, while this copy is blank
 	JournalFull   bool                  // numbered records are waiting in memory for space
 	ImageFull     bool                  // committed records are waiting for space in the image
 	GoesBack      bool                  // a rollback is running; its undo data needs space too
@@ -107,6 +108,10 @@ func (v *Volume) Local() Local {
 	l.Missing = v.missing()
 	if v.scanning.Load() {
 		l.Unseen = unknownContentText(v.opt.Image)
+	}
+	if v.UUID().IsZero() {
+		found, _ := v.host.Disks.FoundOf(v.ID())
+		l.FoundImage = found.Path
 	}
 	l.GoesBack = v.PendingRollback() != nil
 	l.RollbackStall = v.rollbackStall.Load()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -79,7 +80,7 @@ func (s *Storage) Found() (list []Found) {
 // there is none.
 func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
 	switch n := len(listed.Forks); {
-	case listed.State == directory.Living && listed.ID == d.Volume && d.Ahead && n > 0 && listed.Forks[n-1] != d.Fork:
+	case listed.State == directory.Living && listed.ID == d.Volume && n > 0 && overrules(listed.Forks[n-1], d):
 		return client.FateOverruled
 	case listed.State == directory.Living || listed.State == directory.New:
 		return client.FateLiving
@@ -89,6 +90,22 @@ func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
 		return client.FateRemoved
 	}
 	return client.FateUnknown
+}
+
+// overrules reports whether a volume's last fork may have given up writes that only the image described by d has.
+func overrules(fork uint64, d *disks.Description) bool {
+	onlyCopy := d.Standing == client.StandingInSync && d.Options[option.Servers] == d.Server.String()
+	return (d.Ahead || onlyCopy) && fork != d.Fork
+}
+
+// isOverruledHere applies overrules to this server's own roster, which shows a fork before the directory does.
+func (s *Storage) isOverruledHere(f *Found) bool {
+	v := s.host.ByID(f.Owner)
+	if v == nil || f.Owner != f.Description.Volume {
+		return false
+	}
+	forks := v.State().Accepted.Forks
+	return len(forks) > 0 && overrules(forks[len(forks)-1].ID, &f.Description)
 }
 
 // headStart returns the found image from which a new copy of the volume should start, so that less must be copied.
@@ -171,7 +188,7 @@ func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.
 	case i < 0 || list[i].Cluster != "":
 	case list[i].Fate == client.FateLiving:
 		c = s.caseOf(ctx, im.Kind, im.Volume)
-		if c.Fate != leftover.Living { // the volume has just been removed
+		if c.Fate != leftover.Living || s.isOverruledHere(&list[i]) { // the volume has just been removed, or forced
 			c.Fate = leftover.Unknown
 		}
 		c.SoleSnapshots = s.hasSoleSnapshots(ctx, &list[i], &c)

@@ -169,6 +169,8 @@ type Promote struct {
 	DryRun        bool
 	OldMasterDead bool
 	AcceptLoss    bool
+	// IfDistrusted, if set, is the error that refuses a promotion which would otherwise declare a distrusted copy valid.
+	IfDistrusted error
 	// Graceful refuses the promotion unless the old master hands over. Why, if set, explains it in the log.
 	Graceful bool
 	Why      string

@@ -105,6 +105,8 @@ func (r *Replica) judgeWhenDone() {
 	rep, h := r.promotion().Judge()
 	r.poll.report = rep
 	switch {
+	case r.poll.ask.IfDistrusted != nil && rep.Allowed && r.distrustReason != "":
+		r.endPoll(r.poll.ask.IfDistrusted)
 	case r.poll.ask.DryRun, rep.Already:
 		r.endPoll(nil)
 	case r.poll.ask.automatic && !r.mayTakeOver(rep):

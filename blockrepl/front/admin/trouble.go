@@ -40,6 +40,9 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 		// Replace the advice to edit the configuration, because the volume need not come from a [[volume]] section.
 		t.list = t.list.Advised(t.State, finding.Run("volume remove", t.Name, "--copy", say.Self.String()))
 	}
+	if here.FoundImage != "" && slices.ContainsFunc(status.Next, func(a health.Advice) bool { return a.Do == health.DoInit }) {
+		t.list = t.list.Advised(t.State, finding.Run("volume recover", t.Name)) // init is refused beside a found image
+	}
 	t.move(st.Move)
 	// Local problems override only these states, because the other states already carry advice.
 	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing

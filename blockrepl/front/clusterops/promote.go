@@ -3,13 +3,11 @@ package clusterops
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
@@ -22,14 +20,12 @@ import (
 // promote makes this server the volume's master. It returns a refusal in the report rather than as an error, so that
 // the operator also sees the state of each server.
 func (s *service) promote(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
-	if q.AcceptLoss {
-		if err := checkFoundImage(ctx, v, q); err != nil {
-			return client.PromoteReport{}, err
-		}
-	}
 	barred := v.Local().Verify.Suspect() && !q.AcceptDamage
 	res, err := v.Command(ctx, func(id uint64) replica.Event {
 		p := replica.Promote{ID: id, DryRun: q.DryRun || barred, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}
+		if q.AcceptLoss {
+			p.IfDistrusted = v.CheckNotSpared()
+		}
 		if !q.Automatic {
 			p.Settings = follow.Promoted(v.State().Accepted.Settings, s.host.Server.ID())
 		}
@@ -47,26 +43,6 @@ func (s *service) promote(ctx context.Context, v *volume.Volume, q client.Promot
 		report.Warning = strings.Trim(report.Warning+"; "+s.keepPromoted(ctx, v), "; ")
 	}
 	return report, nil
-}
-
-// checkFoundImage refuses to declare a distrusted copy valid beside a found image. It leaves all other cases to the
-// promotion's own verdict, so that nobody discards that image for a promotion that is refused anyway.
-func checkFoundImage(ctx context.Context, v *volume.Volume, q client.PromoteRequest) error {
-	refusal := v.CheckNotSpared()
-	if refusal == nil {
-		return nil
-	}
-	res, err := v.Command(ctx, func(id uint64) replica.Event {
-		return replica.Promote{ID: id, DryRun: true, OldMasterDead: q.OldMasterDead, AcceptLoss: true}
-	})
-	if res.Report == nil {
-		return err
-	}
-	distrusted := slices.ContainsFunc(res.Report.Why, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved })
-	if res.Report.Allowed && distrusted {
-		return refusal
-	}
-	return nil
 }
 
 func causeOfRefusal(r *client.PromoteReport) client.Cause {

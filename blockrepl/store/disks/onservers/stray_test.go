@@ -159,6 +159,9 @@ func TestInitRefusesToDiscardASurvivingLog(t *testing.T) {
 		h.Stop(0, true)
 		h.Must(nil, os.Remove(h.handle))
 		h.startWith(disk)
+		if next := h.status(0, "v").Next; !strings.Contains(next, "volume recover v") || strings.Contains(next, "volume init") {
+			t.Errorf("the advice is %q, want a recovery and no init", next)
+		}
 		for _, content := range []string{client.InitKeep, client.InitZero} {
 			_, err := h.Operator(0).Init(t.Context(), "v", client.InitRequest{Content: content})
 			if err == nil || !strings.Contains(err.Error(), "volume recover v") {
@@ -189,15 +192,47 @@ func TestDistrustedCopyIsNotPromotedBesideAFoundImage(t *testing.T) {
 	})
 }
 
-func TestOnlyCopyWithASnapshotGetsItsImageBackAfterLosingItsLink(t *testing.T) {
+func TestOnlyImageOutlastsAPromotionInItsAbsence(t *testing.T) {
 	onHost(t, true, func(t *testing.T, h *host) {
-		h.snapshotAndWrite()
+		disk, dir, away := disks.Config{Name: "d0", Path: h.disk}, filepath.Dir(h.image), t.TempDir()
+		move := func(from, to string) {
+			files, _ := filepath.Glob(filepath.Join(from, filepath.Base(h.image)+"*")) // with the description
+			for _, file := range files {
+				h.Must(nil, os.Rename(file, filepath.Join(to, filepath.Base(file))))
+			}
+		}
 		h.Stop(0, true)
-		h.Must(nil, errors.Join(os.Remove(h.handle), os.WriteFile(h.handle, nil, 0o600)))
-		h.startWith(disks.Config{Name: "d0", Path: h.disk})
+		move(dir, away)
+		h.Must(nil, errors.Join(os.Remove(h.handle), os.WriteFile(h.handle, make([]byte, 1<<20), 0o600)))
+		h.startWith(disk)
 		h.Must(h.Operator(0).Promote(t.Context(), "v", client.PromoteRequest{AcceptLoss: true}))
-		h.reads(0, "v", "second") // the volume is not healthy, because a distrusted copy loses its snapshots
+		h.serves()
+		h.Stop(0, true)
+		move(away, dir)
+		h.startWith(disk)
+		h.serves()
+		if found := h.Servers[0].Storage().Found(); len(found) != 1 || found[0].Fate != client.FateOverruled {
+			t.Fatalf("the found images are %+v, want one that is kept as overruled", found)
+		}
 	})
+}
+
+func TestOnlyCopyKeepsItsSnapshotAfterLosingItsLink(t *testing.T) {
+	for _, touched := range []bool{false, true} {
+		onHost(t, true, func(t *testing.T, h *host) {
+			h.snapshotAndWrite()
+			h.Stop(0, true)
+			h.Must(nil, os.Remove(h.handle))
+			if touched {
+				h.Must(nil, os.WriteFile(h.handle, nil, 0o600))
+			}
+			h.startWith(disks.Config{Name: "d0", Path: h.disk})
+			h.serves()
+			h.reads(0, "v", "second")
+			h.Must(h.Operator(0).Rollback(t.Context(), "v", client.RollbackRequest{To: "m"}))
+			h.reads(0, "v", "first")
+		})
+	}
 }
 
 func (h *host) moveLog(disk string) {
