@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a copy that moves to another store. Does: holds the logs still, and exchanges them for their copies while
@@ -115,3 +116,25 @@ func (p *pins) retire() <-chan struct{} {
 
 // Suspect notes damage that a move has found in the old contents, so that the snapshots are fetched again.
 func (p *Store) Suspect(damage *journal.CorruptError) { p.suspect(damage.Seq, damage) }
+
+// Keepers names the snapshots whose removal frees record seq of the old contents, oldest first.
+func (p *Store) Keepers(seq record.Seq) []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.snapshots.keepers(seq)
+}
+
+// keepers may name snapshots that never read the record, because a log is freed only at its ends.
+func (s *snapshots) keepers(seq record.Seq) (names []string) {
+	for _, b := range s.List {
+		keeps := b.After < seq
+		if seq > fetchedBase {
+			i, ok := layerOf(s.Layers, b.Layer)
+			keeps = ok && seq <= s.Layers[i].Last
+		}
+		if keeps {
+			names = append(names, b.Name)
+		}
+	}
+	return names
+}

@@ -64,7 +64,11 @@ func (v *Volume) moveStore(ctx context.Context, to *stores.Store, p relocate.Pro
 		r.Writers = append(r.Writers, f)
 	}
 	r.Writers = append(r.Writers, &heldLoop{v: v, giveUp: giveUp}) // last, because the other writers may wait for the loop
-	return relocate.MoveRunning(ctx, relocate.Stores{Set: v.host.Stores, Volume: v.UUID(), From: v.Store(), To: to}, p, r)
+	err := relocate.MoveRunning(ctx, relocate.Stores{Set: v.host.Stores, Volume: v.UUID(), From: v.Store(), To: to}, p, r)
+	if damage, ok := errors.AsType[*journal.CorruptError](err); ok && damage.Volume != v.UUID() {
+		return relocate.BlameSnapshots(err, v.Name(), v.SnapshotStore.Keepers(damage.Seq))
+	}
+	return err
 }
 
 // movingFiles is the move of the checksums, or of the record of changes.

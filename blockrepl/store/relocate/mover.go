@@ -364,17 +364,33 @@ func (m *Mover) move(ctx context.Context, c Copy, request reservation.SpaceReque
 	return nil
 }
 
-// explainDamage adds the operator's way out to an error of the copy's log move, if damaged data has caused it.
+// explainDamage adds the operator's way out if damaged data stops the log move of a removed volume or a former copy, which
+// nothing repairs.
 func (c *Copy) explainDamage(err error) error {
-	switch damage, ok := errors.AsType[*journal.CorruptError](err); {
-	case !ok:
-	case strings.Contains(c.Name, "~"): // a removed volume or a former copy, which nothing repairs
+	if _, ok := errors.AsType[*journal.CorruptError](err); ok && strings.Contains(c.Name, "~") {
 		return fmt.Errorf("the log or a snapshot of %s is damaged (%w); if you no longer need it, type: blockrepl volume remove %[1]s", c.Name, err)
-	case damage.Volume != c.ID:
-		return fmt.Errorf("a snapshot of %s is damaged (%w); unless another server supplies it, find it with `blockrepl snapshot list %[1]s`, "+
-			"and type: blockrepl snapshot remove %[1]s@SNAPSHOT", c.Name, err)
 	}
 	return err
+}
+
+// blamedMax bounds the snapshots that one error names.
+const blamedMax = 8
+
+// BlameSnapshots adds the operator's way out to an error from reading old contents, which the named snapshots keep.
+func BlameSnapshots(err error, volume string, names []string) error {
+	if len(names) == 0 {
+		return err
+	}
+	var commands []string
+	for _, name := range names[:min(len(names), blamedMax)] {
+		commands = append(commands, "blockrepl snapshot remove "+volume+"@"+name)
+	}
+	which := "the snapshots that keep them"
+	if len(names) > blamedMax {
+		which = fmt.Sprintf("the first %d of the %d snapshots that keep them", blamedMax, len(names))
+	}
+	return fmt.Errorf("old contents of %s cannot be read (%w); unless another server supplies them, give up %s: %s",
+		volume, err, which, strings.Join(commands, " && "))
 }
 
 // Moves returns the unfinished moves, by volume.
