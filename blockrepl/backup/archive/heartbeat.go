@@ -149,6 +149,7 @@ type HeartbeatWriter struct {
 	other  otherPeriod
 	copied bool      // the last CheckTwin has read a heartbeat of this run that this process never stored
 	reread time.Time // when CheckTwin last read the heartbeat
+	dated  time.Time // the Time of the last heartbeat that this writer has tried to store
 	putAt  time.Time // when the last attempt to store a heartbeat ended
 	intact bool      // the last CheckTwin has read the last heartbeat of this writer
 
@@ -193,6 +194,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 		}
 	}
 	w.count++
+	w.dated = now
 	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: w.alwaysNew, Boot: w.Boot, Twin: w.twin.lives})
 	w.putAt = time.Now()
 	renamed := name != w.name || list.name != w.list.name

@@ -93,7 +93,8 @@ func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
 		w.twin.seen = w.twin.seen.Add(outage)
 	}
 	w.reread = time.Now()
-	w.copied = h.Run == w.run && h.Count > w.count
+	// A copy whose timers fire together with this writer's has the same Count too, so only the nanoseconds differ.
+	w.copied = err == nil && h.Run == w.run && (h.Count > w.count || h.Count == w.count && !h.Time.Equal(w.dated))
 	if h.Run == w.run && !w.copied {
 		if other := w.readOtherPeriod(ctx, name); other != nil {
 			h, w.copied = *other, other.Run == w.run
@@ -107,6 +108,9 @@ func (w *HeartbeatWriter) CheckTwin(ctx context.Context) (lives, gone bool) {
 	w.twin = w.twin.after(&h, w.run, time.Now())
 	return w.twin.lives, wasSeen && w.twin.seen.IsZero()
 }
+
+// SuspectsTwin reports whether CheckTwin has read a heartbeat of another process that does not count as stopped yet.
+func (w *HeartbeatWriter) SuspectsTwin() bool { return !w.twin.seen.IsZero() }
 
 // WasCopied reports whether the last CheckTwin has found that this machine was copied or put back together with its
 // memory, so that the server's knowledge of the archive is outdated.

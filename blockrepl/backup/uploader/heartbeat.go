@@ -176,6 +176,7 @@ func (s *Service) beat(ctx context.Context, w *heartbeatWriter) error {
 	if err := w.Put(ctx, s.cluster.Wall().UTC(), live); err != nil {
 		return err
 	}
+	s.breakLockstep(w)
 	for a, n := range said {
 		a.heartbeatState.announced.Store(n)
 	}

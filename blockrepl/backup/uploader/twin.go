@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"strings"
 	"sync"
@@ -222,6 +223,14 @@ func (s *Service) watchTwin(ctx context.Context, w *archive.HeartbeatWriter, o *
 	}
 	for _, a := range s.archiversUsing(o) {
 		a.auditWanted.Store(true)
+	}
+}
+
+// breakLockstep asks for a further heartbeat at a random time while there is a sign of a twin. If the timers of two twins
+// fire together, both read before either stores, so the one that stores last never reads the other's heartbeat.
+func (s *Service) breakLockstep(w *heartbeatWriter) {
+	if w.SuspectsTwin() {
+		s.heartbeatJob.WakeIn(archive.HeartbeatEvery/4 + rand.N(archive.HeartbeatEvery/2))
 	}
 }
 

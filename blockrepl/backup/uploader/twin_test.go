@@ -37,7 +37,8 @@ func TestRecordsOfATwinAreKeptUntilItStops(t *testing.T) {
 		c.Must(conn, err)
 		(&servertest.Conn{Conn: conn, Cluster: c}).Write(0, []byte("1"))
 		conn.Close()
-		time.Sleep(5 * time.Minute)
+		// This twin only stores, so unlike a server it would never leave a lockstep.
+		time.Sleep(5*time.Minute + 30500*time.Millisecond)
 
 		stored := archive.Archive{Store: store, Volume: v.UUID()}
 		shared, newer := v.Journal().Last(), record.NewZero(0, 512)
@@ -78,6 +79,27 @@ func TestRecordsOfATwinAreKeptUntilItStops(t *testing.T) {
 		beat(1)
 		time.Sleep(25 * time.Minute)
 		want("after a twin that ran for a minute", false, true)
+	})
+}
+
+// Bug: a twin that read just before each of the server's heartbeats, and stored just after it, never noticed the server.
+func TestTwinsInLockstepNoticeEachOther(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 1, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+		ctx, began := t.Context(), time.Now()
+		c.Start(0)
+		c.Must(c.Operator(0).Create(ctx, "db", client.CreateRequest{SizeBytes: 64 << 10, Servers: []string{"a"}}))
+		up := c.Servers[0].Uploader()
+		twin, noticed := archive.NewHeartbeatWriter(store, nil, up.Incarnation()), false
+		for i := range time.Duration(6) {
+			time.Sleep(time.Until(began.Add((5+i)*archive.HeartbeatEvery - time.Millisecond)))
+			noticed, _ = twin.CheckTwin(ctx)
+			time.Sleep(2 * time.Millisecond)
+			c.Must(nil, twin.Put(ctx, time.Now(), []archive.HeartbeatEntry{{Volume: c.Servers[0].Volume("db").UUID()}}))
+		}
+		if !noticed || up.Twin() == nil {
+			t.Errorf("the twin has noticed the server: %t; the server says %v", noticed, up.Twin())
+		}
 	})
 }
 
