@@ -46,6 +46,18 @@ func (h *Manifest) AbandonedEnds(segments []LogSegment) []LogSegment {
 	return tips(slices.DeleteFunc(slices.Clone(segments), func(p LogSegment) bool { return !dead[p.To] }), 0, math.MaxUint64, nil)
 }
 
+// SplitOf returns the number of the record after which the ascending log segments that lead to end belong only to
+// abandoned histories. It returns false if no abandoned segment ends there.
+func (h *Manifest) SplitOf(segments []LogSegment, end record.Pos) (record.Seq, bool) {
+	dead := h.deadEnds(segments)
+	for _, p := range NewChains(segments).To(end, 0) {
+		if dead[p.To] {
+			return p.From.Seq, true
+		}
+	}
+	return 0, false
+}
+
 // LivingRival lists the log segments, and returns one of the Rivals that the volume has not abandoned according to h,
 // or nil.
 func (a *Archive) LivingRival(ctx context.Context, h *Manifest, at record.Pos) (*LogSegment, error) {

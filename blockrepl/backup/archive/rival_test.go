@@ -87,6 +87,49 @@ func TestEveryAbandonedHistoryIsRestorableUntilItExpires(t *testing.T) {
 	})
 }
 
+// Bug: a twin's newest writes were pruned at once if the prevailing history's last write was older than the retention.
+func TestAbandonedHistoryExpiresByItsOwnTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		keep := retention.Keep{Age: 24 * time.Hour}
+		time.Sleep(time.Until(modeltest.Noon) + 2*keep.Age)
+		w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
+		a, ctx := w.Up[0].Archive, t.Context()
+		shared := live(w, 0, 2)
+		w.Clock = time.Now().UnixNano()
+		lost := live(w, 0, 5)
+		content := w.At(lost.Seq)
+		w.Send(0, false)
+		revert(w, shared.Seq)
+		w.Clock = shared.Time
+		live(w, 0, 20)
+		prevail(w)
+		w.NextBase(retention.Keep{})
+		keep = keep.WithAbandoned(w.Up[0].Abandonments())
+		prune := func(wantHolds int) {
+			t.Helper()
+			lock, err := a.Lock(ctx, "a")
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = retention.Prune(ctx, a, lock, keep, time.Now())
+			if err := errors.Join(err, lock.Release(ctx)); err != nil {
+				t.Fatal(err)
+			}
+			holds, err := retention.Holds(ctx, a, "db", keep, time.Now())
+			if err != nil || len(holds) != wantHolds {
+				t.Errorf("got %v, %v; want %d holds", holds, err, wantHolds)
+			}
+		}
+		prune(1)
+		wantPosition(w, lost.Pos(), content)
+		time.Sleep(keep.Age + time.Minute)
+		prune(0)
+		if _, err := restore.PlanPosition(ctx, a, lost.Pos()); !archive.IsDamage(err) && !errors.Is(err, restore.ErrNoPoint) {
+			t.Errorf("after the expiry: got %v", err)
+		}
+	})
+}
+
 // Uploader 1 is the original, and uploader 0 is a copy that was made with its memory.
 func TestRestoreNamesTheHistoryThatATwinHasDisplaced(t *testing.T) {
 	for _, writes := range []int{2, 5, 20} {

@@ -93,6 +93,14 @@ func Holds(ctx context.Context, a *archive.Archive, name string, keep Keep, now 
 	own := all[len(bases):]
 	count := keep.Expired(bases, now)
 	expired, kept := bases[:count], bases[count:]
+	unneeded, _, err := keep.keepBasesForAbandoned(ctx, a, expired, kept, now)
+	if err != nil {
+		return nil, err
+	}
+	if len(unneeded) < count && keep.Prunes() {
+		holds = append(holds, client.ArchiveHold{Reason: fmt.Sprintf("an abandoned history of %s has writes that have not expired", name),
+			Next: "wait until they have expired"})
+	}
 	for _, s := range keep.Snapshots {
 		if left, _ := keepBasesFor(s.Number, expired, kept); len(left) < count && !slices.Contains(own, s.BaseName()) {
 			holds = append(holds, client.ArchiveHold{Reason: fmt.Sprintf("the snapshot %s@%s has no base (full backup) of its own yet", name, s.Name),

@@ -65,7 +65,8 @@ func (k Keep) PruneAfter(ctx context.Context, a *archive.Archive, l *archive.Loc
 	return Prune(ctx, a, l, k.WithAbandoned(abandoned), now)
 }
 
-// WithAbandoned returns the policy under which no base at these positions takes the place of an older base.
+// WithAbandoned returns the policy under which no base at these positions takes the place of an older base, and
+// their histories stay restorable for Age.
 func (k Keep) WithAbandoned(abandoned archive.Abandonments) Keep {
 	k.abandoned = abandoned
 	return k
@@ -99,6 +100,10 @@ func Prune(ctx context.Context, a *archive.Archive, l *archive.Lock, keep Keep, 
 	// An abandoned base restores no moment, so it must not take the place of an older base.
 	abandoned, bases := partition(bases, func(b archive.BaseName) bool { return keep.abandoned.Has(b.At) })
 	old, kept := keep.split(bases, now)
+	old, kept, err = keep.keepBasesForAbandoned(ctx, a, old, kept, now)
+	if err != nil {
+		return 0, err
+	}
 	old, kept, own = keep.spare(old, kept, own)
 	if len(old) > 0 && len(kept) > 0 {
 		needs, err := keep.needs(ctx, a, l.Now())

@@ -40,7 +40,7 @@ func (a *Archiver) tendHolds(ctx context.Context, now time.Time) error {
 	if !ok || !sends || !c.isDue(usable, expired, min(heldEvery, a.o.Bases/4), now) {
 		return nil
 	}
-	keep := a.retention(ctx)
+	keep := a.retention(ctx).WithAbandoned(a.up.Abandonments())
 	if keep.Age == 0 { // this server does not know the snapshots yet
 		return nil
 	}
@@ -84,7 +84,7 @@ func (a *Archiver) pruneNow(ctx context.Context, keep retention.Keep, now time.T
 	if err != nil {
 		return err
 	}
-	err = a.notePruning(retention.Prune(ctx, a.up.Archive, lock, keep.WithAbandoned(a.up.Abandonments()), a.host.Wall()))
+	err = a.notePruning(retention.Prune(ctx, a.up.Archive, lock, keep, a.host.Wall()))
 	if err := errors.Join(err, lock.Release(ctx)); err != nil {
 		return err
 	}
