@@ -146,10 +146,8 @@ func TestUndeleteKeepsTheLastWriteAfterHalfOfTheVotersHaveDeletedTheVolume(t *te
 			s.Start(b)
 			s.settle()
 			s.settle()
-			if outdated {
-				s.Must(s.Operator(b).Promote(ctx, "db", client.PromoteRequest{OldMasterDead: true}))
-				s.settle()
-			}
+			s.Must(s.Operator(b).Promote(ctx, "db", client.PromoteRequest{OldMasterDead: true}))
+			s.settle()
 			conn = s.attachTo(a, "db")
 			defer conn.Close()
 			if !bytes.Equal(conn.Read(0, len(want)), want) {
@@ -157,4 +155,38 @@ func TestUndeleteKeepsTheLastWriteAfterHalfOfTheVotersHaveDeletedTheVolume(t *te
 			}
 		})
 	}
+}
+
+// The directory does not record an exclusion, so nobody knows any more that b is outdated.
+func TestLastCopyIsNotElectedByTheMembersThatDeletedTheirs(t *testing.T) {
+	const master, outdated, witness = 0, 1, 2
+	inSite(t, 3, func(s *site) {
+		ctx := s.T.Context()
+		s.Must(s.Operator(master).Create(ctx, "db", client.CreateRequest{SizeBytes: mib, Servers: []string{"a", "b"}, Witnesses: []string{"c"}}))
+		s.settle()
+		s.Kill(outdated)
+		s.settle()
+		conn := s.attachTo(master, "db")
+		conn.Write(0, bytes.Repeat([]byte("last"), 1024))
+		conn.Close()
+		s.settle()
+		s.Must(s.Operator(master).Remove(ctx, "db", client.RemoveRequest{NoMajority: true}))
+		s.settle()
+		s.Start(outdated)
+		s.settle()
+		s.Servers[master].Lifecycle().Expire(ctx, lifecycle.RemovedKept)
+		s.Servers[witness].Lifecycle().Expire(ctx, lifecycle.RemovedKept)
+		s.settle()
+		s.Must(s.Operator(outdated).Restore(ctx, "db", client.RestoreRequest{Force: true}))
+		s.settle()
+		s.settle()
+		if s.Servers[outdated].Volume("db").State().Serving {
+			s.T.Fatal("the outdated copy is elected")
+		}
+		s.Must(s.Operator(outdated).Promote(ctx, "db", client.PromoteRequest{OldMasterDead: true, AcceptLoss: true}))
+		s.settle()
+		if !s.Servers[outdated].Volume("db").State().Serving {
+			s.T.Error("the promoted copy does not serve")
+		}
+	})
 }

@@ -29,14 +29,6 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if err := l.vetFormerCopy(ctx, e.UUID); err != nil && !again {
 		return err
 	}
-	losesVote := false
-	if again {
-		var err error
-		losesVote, err = l.mustGiveUpVote(ctx, e.UUID) // check before locking the name, because this asks the members
-		if err != nil {
-			return err
-		}
-	}
 	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return err
@@ -62,7 +54,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 			return err
 		}
 	}
-	if losesVote {
+	if again && l.mustGiveUpVote(e.UUID) {
 		if err := l.Server.RenewIncarnation(e.UUID); err != nil {
 			return fmt.Errorf("store a new incarnation for volume %s: %w", e.Name, err)
 		}

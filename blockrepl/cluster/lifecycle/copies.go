@@ -64,48 +64,14 @@ func (l *Volumes) hasNewDataDirectory(d *directory.Volume, id record.ServerID) b
 }
 
 // mustGiveUpVote reports whether this server, which lacks a volume, may have deleted it before an undelete. If half of the
-// voters or more have done so, the rest could elect nobody. It then keeps its vote, unless a member may be outdated. After
-// an error the server must not rejoin yet.
-func (l *Volumes) mustGiveUpVote(ctx context.Context, id record.VolumeID) (bool, error) {
+// voters or more have done so, the rest can elect nobody, and the operator must promote a copy.
+func (l *Volumes) mustGiveUpVote(id record.VolumeID) bool {
 	const removalAndUndelete = 2 // renames count as changes too, and the entry does not tell them apart
 	d, _ := l.listing(id)
 	seated := slices.ContainsFunc(d.Members, func(m directory.Seat) bool {
 		return m.ID == l.ID && (!m.Voteless || !m.Incarnation.IsZero())
 	})
-	if d.Change < removalAndUndelete || !seated || l.hasNewDataDirectory(&d, l.ID) {
-		return false, nil
-	}
-	deleted := l.findCopies(ctx, d).deleted
-	if !d.Blocks(func(member record.ServerID) bool { return slices.Contains(deleted, member) }) {
-		return true, nil
-	}
-	var rest []record.ServerID
-	for _, m := range d.Members {
-		if m.Role != roster.Async && !slices.Contains(deleted, m.ID) {
-			rest = append(rest, m.ID)
-		}
-	}
-	return mayHaveMissedRoster(&d, l.askRosters(ctx, &d, rest))
-}
-
-// mayHaveMissedRoster reports whether one of the replies may be older than another, or than the roster in the directory.
-// It returns an error if that depends on a member that has not answered.
-func mayHaveMissedRoster(d *directory.Volume, replies relay.Replies[roster.Roster]) (missed bool, err error) {
-	for _, r := range replies {
-		isNewer := func(o relay.Reply[roster.Roster]) bool { return o.Err == nil && o.Answer.Compare(&r.Answer) > 0 }
-		switch _, old := errors.AsType[*relay.UnsupportedError](r.Err); {
-		case old: // 0.5.0 does not tell its roster, but neither of two members can miss one
-			missed = len(d.Members) > 2
-		case r.Err != nil:
-			err = fmt.Errorf("this server has deleted its copy of volume %s, and needs server %s to tell whether the other copies are up to date: %w", d.Name, r.From, r.Err)
-		case !r.Answer.IsZero():
-			missed = d.CompareRoster(r.Answer.Epoch, r.Answer.Number) > 0 || slices.ContainsFunc(replies, isNewer)
-		}
-		if missed {
-			return true, nil
-		}
-	}
-	return false, err
+	return d.Change >= removalAndUndelete && seated && !l.hasNewDataDirectory(&d, l.ID)
 }
 
 // dataMembers returns the members of d that are no witnesses.
@@ -170,15 +136,11 @@ func (l *Volumes) keptRoster(ctx context.Context, q subject) (last roster.Roster
 	return last, err
 }
 
-// askRosters asks those of members that are not retired for their last roster of d.
-func (l *Volumes) askRosters(ctx context.Context, d *directory.Volume, members []record.ServerID) relay.Replies[roster.Roster] {
-	return rosterPart.Within(l.PeerTimeout).All(ctx, l.Relay, slices.DeleteFunc(slices.Clone(members), l.isRetired), named(d.Name, d.ID))
-}
-
 // othersSuffice reports whether another member confirms that it keeps the removed volume d with all its writes.
 func (l *Volumes) othersSuffice(ctx context.Context, d *directory.Volume) bool {
 	rosters := map[record.ServerID]roster.Roster{}
-	for _, r := range l.askRosters(ctx, d, d.MemberIDs()) {
+	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired)
+	for _, r := range rosterPart.Within(l.PeerTimeout).All(ctx, l.Relay, members, named(d.Name, d.ID)) {
 		if r.Err == nil && !r.Answer.IsZero() {
 			rosters[r.From] = r.Answer
 		}

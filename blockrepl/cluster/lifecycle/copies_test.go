@@ -6,7 +6,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -147,29 +146,4 @@ func TestFullDiskCostsOnlyItsOwnCopyWhileAMemberIsSilent(t *testing.T) {
 			t.Errorf("got %v, %v; a keeps its copy: %v, b: %v", everywhere, err, a, b)
 		}
 	})
-}
-
-func TestBlankMemberVotesOnlyIfNobodyHasMissedARoster(t *testing.T) {
-	type replies = relay.Replies[roster.Roster]
-	at := func(number uint64) relay.Reply[roster.Roster] {
-		return relay.Reply[roster.Roster]{Answer: roster.Roster{Number: number}}
-	}
-	for name, c := range map[string]struct {
-		members       int
-		replies       replies
-		missed, waits bool
-	}{
-		"all agree":            {members: 4, replies: replies{at(2), at(2)}},
-		"one is blank":         {members: 4, replies: replies{at(0), at(2)}},
-		"behind another":       {members: 4, replies: replies{at(2), at(3)}, missed: true},
-		"behind the directory": {members: 3, replies: replies{at(1)}, missed: true},
-		"one is silent":        {members: 4, replies: replies{{Err: errDead}, at(2)}, waits: true},
-		"0.5.0 in a pair":      {members: 2, replies: replies{{Err: &relay.UnsupportedError{}}}},
-		"0.5.0 among four":     {members: 4, replies: replies{{Err: &relay.UnsupportedError{}}, at(2)}, missed: true},
-	} {
-		d := directory.Volume{Seats: directory.Seats{Number: 2, Members: make([]directory.Seat, c.members)}}
-		if missed, err := mayHaveMissedRoster(&d, c.replies); missed != c.missed || (err != nil) != c.waits {
-			t.Errorf("%s: got %v, %v", name, missed, err)
-		}
-	}
 }
