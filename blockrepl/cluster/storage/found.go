@@ -80,7 +80,7 @@ func (s *Storage) Found() (list []Found) {
 // there is none.
 func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
 	switch n := len(listed.Forks); {
-	case listed.State == directory.Living && listed.ID == d.Volume && n > 0 && overrules(listed.Forks[n-1], d):
+	case listed.State == directory.Living && listed.ID == d.Volume && n > 0 && overrules(listed.Forks[n-1], listed.Overruled, d):
 		return client.FateOverruled
 	case listed.State == directory.Living || listed.State == directory.New:
 		return client.FateLiving
@@ -93,9 +93,14 @@ func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
 }
 
 // overrules reports whether a volume's last fork may have given up writes that only the image described by d has.
-func overrules(fork uint64, d *disks.Description) bool {
-	onlyCopy := d.Standing == client.StandingInSync && d.Options[option.Servers] == d.Server.String()
-	return (d.Ahead || onlyCopy) && fork != d.Fork
+// abandoned is the epoch through which the operator has accepted a loss.
+func overrules(fork uint64, abandoned record.Epoch, d *disks.Description) bool {
+	lossAccepted := d.Standing == client.StandingInSync && !abandoned.Less(d.Epoch)
+	return (d.Ahead || wasOnlyCopy(d) || lossAccepted) && fork != d.Fork
+}
+
+func wasOnlyCopy(d *disks.Description) bool {
+	return d.Standing == client.StandingInSync && d.Options[option.Servers] == d.Server.String()
 }
 
 // isOverruledHere applies overrules to this server's own roster, which shows a fork before the directory does.
@@ -104,8 +109,8 @@ func (s *Storage) isOverruledHere(f *Found) bool {
 	if v == nil || f.Owner != f.Description.Volume {
 		return false
 	}
-	forks := v.State().Accepted.Forks
-	return len(forks) > 0 && overrules(forks[len(forks)-1].ID, &f.Description)
+	own := v.State().Accepted
+	return len(own.Forks) > 0 && overrules(own.Forks[len(own.Forks)-1].ID, own.Overruled, &f.Description)
 }
 
 // headStart returns the found image from which a new copy of the volume should start, so that less must be copied.
@@ -175,6 +180,8 @@ func (s *Storage) leftoverOf(f *Found) leftover.Image {
 	}
 	listed, _ := s.Directory.Metadata().Volume(f.Owner)
 	im.Spare = im.Spare || listed.State == directory.Gone || s.nearlyFull(f.Disk)
+	// A volume that lives without the image of its only copy may have begun anew by `volume init`, which leaves no fork.
+	im.Pinned = f.Fate != client.FateRemoved && f.Owner == f.Description.Volume && wasOnlyCopy(&f.Description)
 	return im
 }
 

@@ -54,6 +54,8 @@ type Image struct {
 	// Spare is set if a FoundImage may be deleted before it is Due, because no copy will use it or its disk needs the
 	// space.
 	Spare bool
+	// Pinned is set if only the operator may delete a FoundImage.
+	Pinned bool
 	// Open is set if the volume still runs here although this server is no copy any more, or a new copy has adopted the
 	// image. Such an image is never deleted; its blocks are only offered.
 	Open bool
@@ -124,7 +126,7 @@ func (k *Manager) Round(ctx context.Context) {
 		k.storeExamination(&l)
 		damaged, damage := damageOf(c.Reports)
 		switch {
-		case l.objection == nil && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open && (l.Due || l.Spare)):
+		case l.objection == nil && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open && !l.Pinned && (l.Due || l.Spare)):
 			k.host.Discard(&l.Image)
 		case l.Away || l.Absent || damage == "":
 			l.offered = ""

@@ -217,6 +217,23 @@ func TestOnlyImageOutlastsAPromotionInItsAbsence(t *testing.T) {
 	})
 }
 
+// An init in the image's absence leaves the same state: a healthy volume without a fork, beside a found image.
+func TestFoundImageOfAnOnlyCopyStaysBesideAHealthyVolume(t *testing.T) {
+	onHost(t, true, func(t *testing.T, h *host) {
+		h.Stop(0, true)
+		twin := filepath.Join(filepath.Dir(h.image), "twin.img")
+		for _, suffix := range []string{"", ".json"} {
+			data, err := os.ReadFile(h.image + suffix)
+			h.Must(nil, errors.Join(err, os.WriteFile(twin+suffix, data, 0o600)))
+		}
+		h.startWith(disks.Config{Name: "d0", Path: h.disk})
+		h.serves()
+		if found := h.set().Found(); len(found) != 1 {
+			t.Fatalf("the found images are %+v, want %s", found, twin)
+		}
+	})
+}
+
 func TestOnlyCopyKeepsItsSnapshotAfterLosingItsLink(t *testing.T) {
 	for _, touched := range []bool{false, true} {
 		onHost(t, true, func(t *testing.T, h *host) {
