@@ -65,7 +65,8 @@ func imageStanding(rep *replica.Replica) client.Standing {
 
 // describe durably stores the volume's description beside its image, if the image would outlive the data directory.
 func (v *Volume) describe(ctx context.Context) error {
-	if v.Image == nil || !v.host.Disks.Outlives(v.opt.Image) {
+	pinned := v.host.Disks.Pins(v.opt.Image)
+	if v.Image == nil || !pinned && !v.host.Disks.Outlives(v.opt.Image) {
 		return nil
 	}
 	if err := clock.Take(ctx, v.reporter.describer.lock); err != nil {
@@ -89,7 +90,27 @@ func (v *Volume) describe(ctx context.Context) error {
 		return err
 	}
 	d.Name = v.Name()
-	return v.host.Disks.Describe(v.opt.Image, d)
+	switch {
+	case !pinned:
+		return v.host.Disks.Describe(v.opt.Image, d)
+	case d.Options[option.Servers] == v.host.ID.String() && d.Options[option.Witnesses] == "" && d.Options[option.Async] == "":
+		return v.host.Disks.DescribePinned(v.opt.Image, &d)
+	}
+	// The other members of a recovered volume would overwrite whatever they have at that path.
+	return v.host.Disks.DescribePinned(v.opt.Image, nil)
+}
+
+// DescribeSoon updates the description of the volume's image in the background.
+func (v *Volume) DescribeSoon() { v.reporter.describer.job.Wake() }
+
+// awaitsRecovery returns why the image at the operator's path must not begin a new volume, or "".
+func (v *Volume) awaitsRecovery() string {
+	f, ok := v.host.Disks.FoundPinned(v.opt.Image)
+	if !ok || !f.RecoveredAs.IsZero() && f.RecoveredAs == v.opt.UUID {
+		return ""
+	}
+	return fmt.Sprintf("%s was the only image of %s, and a disk may have its last writes and snapshots; `blockrepl volume recover %[2]s` brings them back, "+
+		"and `blockrepl disk discard %[3]s --accept-loss` gives them up", f.Handle, f.Name, f.Path)
 }
 
 // Described returns the part of a description that follows from a roster and the other options.
@@ -132,7 +153,7 @@ func (v opener) adoptFoundImage(start *saved.Start, o *image.Options) error {
 			v.logr.Info("the copy is made from an image that was found on a disk", "disk", f.Disk, "image", f.Path)
 		}
 	}
-	if f, ok := set.Adopted(o.Path); ok {
+	if f, ok := set.Adopted(o.Path); ok && !f.Pinned() {
 		o.Grow = true
 		if start.Last.Seq == 0 { // a found image may be larger than o.Size, and must not lose the rest
 			o.Size = max(o.Size, f.Size)
@@ -188,6 +209,9 @@ func (v opener) foundNamesake(start *saved.Start) string {
 // image of the volume on a disk. That image may be the volume's last one. An image that `volume recover` has assigned
 // to this volume passes.
 func (v *Volume) checkNotFound() error {
+	if why := v.awaitsRecovery(); why != "" {
+		return fmt.Errorf("%w: %s", replica.ErrRefused, why)
+	}
 	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.RecoveredAs != v.opt.UUID {
 		return fmt.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s", replica.ErrRefused, f.Path, v.Name())
 	}

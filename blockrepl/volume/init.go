@@ -203,12 +203,17 @@ func (v *Volume) checkInit(mode string) error {
 		return nil
 	}
 	d, _, err := v.host.Disks.Foreign(v.opt.Image)
+	step := "delete the link " + v.opt.Image
+	if v.host.Disks.Pins(v.opt.Image) {
+		d, err = v.host.Disks.PinnedDescription(v.opt.Image)
+		step = "move its data directory aside"
+	}
 	if err != nil {
 		return fmt.Errorf("%w: read the description of its image: %w", replica.ErrRefused, err)
 	}
 	if disk := v.host.Stores.DiskOfForgottenLog(d.Volume); disk != "" {
 		return fmt.Errorf("%w: disk %s has the volume's last writes and snapshots, which init would discard; "+
-			"stop this server, delete the link %s, start the server, and type: blockrepl volume recover %s", replica.ErrRefused, disk, v.opt.Image, v.Name())
+			"stop this server, %s, start the server, and type: blockrepl volume recover %s", replica.ErrRefused, disk, step, v.Name())
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (v *Volume) Entry() datadir.Entry {
 	}
 	o.UUID = NewID(v.host.Rand) // the volume was never created, so it has no id yet
 	e := v.host.EntryOf(o)
-	e.OwnImage = v.Image != nil && v.Image.Blank()
+	e.OwnImage = v.Image != nil && v.Image.Blank() && v.awaitsRecovery() == ""
 	return e
 }
 

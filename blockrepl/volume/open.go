@@ -243,6 +243,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		return nil
 	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
 		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
+	case !known && start.DistrustReason == "" && v.awaitsRecovery() != "":
+		start.ImageMismatch = v.awaitsRecovery()
 	case !known && existed && !v.host.Disks.LeadsTo(v.opt.Image, found.Path) && start.DistrustReason == "" && !v.opt.Staged:
 		// The found image is spared. Without the mismatch, the empty one would create the volume a second time.
 		start.ImageMismatch = fmt.Sprintf("disk %s has an image of the volume, which `blockrepl volume recover %s` brings back", found.Disk, v.Name())

@@ -119,7 +119,7 @@ func (s *Storage) headStart(id record.VolumeID) (best disks.Found, ok bool) {
 	for _, f := range s.Found() {
 		spared, _ := s.spared.Load(f.on.Handle)
 		switch {
-		case id.IsZero() || f.on.Err != nil:
+		case id.IsZero() || f.on.Err != nil || f.on.Pinned():
 		case f.on.RecoveredAs == id:
 			return f.on, true
 		case spared == true || f.Fate == client.FateOverruled:
@@ -157,7 +157,7 @@ func (s *Storage) HasHeadStart(id record.VolumeID) bool {
 func (s *Storage) vetHeadStart(id record.VolumeID, becomesCopy bool) {
 	ctx := s.host.Running // no timeout is needed, because each call below has its own
 	for _, f := range s.Found() {
-		if f.Owner != id {
+		if f.Owner != id || f.on.Pinned() {
 			continue
 		}
 		_ = s.Directory.Refresh(ctx, []directory.Key{directory.VolumeKey(id)}) // a new server may not know the members yet
@@ -279,7 +279,7 @@ func (s *Storage) DiscardFound(ctx context.Context, q client.DiscardRequest) (cl
 func (s *Storage) discardFound(handle string) error {
 	s.spared.Delete(handle)
 	err := s.host.Disks.DiscardFound(handle)
-	if err == nil {
+	if err == nil && !s.host.Disks.Pins(handle) {
 		s.host.Logger.Info("an image that another data directory had left on a disk is deleted", "image", handle)
 	}
 	return err
@@ -313,6 +313,7 @@ func (s *Storage) describeKept(context.Context) (err error) {
 	for _, e := range s.Lifecycle.Removed() {
 		k := keptState{s.handleOf(&e), e.Change, e.IsFormerCopy()}
 		described[k] = s.described[k]
+		err = errors.Join(err, s.undescribePinned(&e))
 		if !described[k] && s.host.Disks.Outlives(k.handle) && s.host.Disks.Locate(k.handle).Err == nil {
 			failure := s.describeEntry(&e, k.handle)
 			described[k] = failure == nil
@@ -321,6 +322,36 @@ func (s *Storage) describeKept(context.Context) (err error) {
 	}
 	s.described = described
 	return err
+}
+
+// undescribePinned removes the description of a removed volume's image at the operator's path, which is free for other uses.
+func (s *Storage) undescribePinned(e *datadir.Entry) error {
+	d, err := s.host.Disks.PinnedDescription(e.Image)
+	if err != nil || d.Volume != e.UUID || d.Incarnation != s.host.Data.Identity.Incarnation {
+		return err
+	}
+	return s.host.Disks.DescribePinned(e.Image, nil)
+}
+
+// PinnedPath returns the operator's path of the found image at path, or "" if the image lies on a disk. It returns an error
+// if that image is missing, or if a volume with another name than heir uses it.
+func (s *Storage) PinnedPath(path, heir string) (string, error) {
+	f, _ := s.foundAt(path) // PlanInheritance reports the error
+	if !f.on.Pinned() {
+		return "", nil
+	}
+	pinned := f.on.Handle
+	if user := s.host.ImageOf(pinned); user != "" && user != heir {
+		return "", fmt.Errorf("%w: image %s belongs to volume %s", lifecycle.ErrInUse, pinned, user)
+	}
+	err := s.host.CheckAnswers(pinned)
+	if err == nil {
+		err = s.host.Disks.CheckPinned(pinned)
+	}
+	if err != nil {
+		return "", fmt.Errorf("%w: attach the image %s to server %s: %w", lifecycle.ErrNotFound, pinned, s.host.ID, err)
+	}
+	return pinned, nil
 }
 
 func (s *Storage) describeEntry(e *datadir.Entry, handle string) error {

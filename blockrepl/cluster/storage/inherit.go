@@ -49,10 +49,13 @@ func (s *Storage) PlanInheritance(ctx context.Context, path string, acceptLoss, 
 	if _, err := s.host.Stores.LogOf(&f.on); err != nil || !readImage {
 		return judgeLogError(err, acceptLoss)
 	}
-	if slices.ContainsFunc(s.host.All(), func(v *volume.Volume) bool { return s.host.Disks.LeadsTo(v.Path(), f.Path) }) {
+	if slices.ContainsFunc(s.host.All(), func(v *volume.Volume) bool { return v.Path() == f.on.Handle || s.host.Disks.LeadsTo(v.Path(), f.Path) }) {
 		return "a copy has the image open, so a dry run cannot check its last writes and its snapshots", nil
 	}
-	log, err := s.matchingLog(&f)
+	log, err := s.matchingLog(&f, false)
+	if errors.Is(err, image.ErrSize) && !f.on.Pinned() {
+		return "the image is shorter than the volume, so a dry run cannot check its last writes and its snapshots", nil
+	}
 	if err != nil {
 		return judgeLogError(err, acceptLoss)
 	}
@@ -77,7 +80,7 @@ func (s *Storage) Inherit(ctx context.Context, path string, heir record.VolumeID
 	if err != nil {
 		return "", err
 	}
-	log, err := s.matchingLog(&f)
+	log, err := s.matchingLog(&f, !f.on.Pinned())
 	if err == nil {
 		defer log.Store.Keep(heir)()
 		warning, err = s.copyLogs(ctx, &f, log, heir, acceptLoss)
@@ -116,12 +119,20 @@ func (s *Storage) copyLogs(ctx context.Context, f *Found, log *stores.FoundLog, 
 }
 
 // matchingLog returns the log of a found image, unless the image was changed without it, for example by mounting it.
-func (s *Storage) matchingLog(f *Found) (*stores.FoundLog, error) {
+// It extends a short image if grow is set, and otherwise returns image.ErrSize.
+func (s *Storage) matchingLog(f *Found, grow bool) (*stores.FoundLog, error) {
 	log, err := s.host.Stores.LogOf(&f.on)
 	if err != nil {
 		return nil, err
 	}
-	img, _, err := s.host.OpenImage(image.Options{Path: f.on.Handle, Size: f.Description.Size, Grow: true})
+	if f.on.Pinned() && len(log.Image.Samples) == 0 {
+		return nil, fmt.Errorf("the log has no sample of the image, so %s may be another device", f.on.Handle)
+	}
+	size := f.Description.Size
+	if !grow && log.Image.Grow { // or CheckOldContents would extend it
+		size = max(size, log.Image.Size)
+	}
+	img, _, err := s.host.OpenImage(image.Options{Path: f.on.Handle, Size: size, Grow: grow})
 	if err != nil {
 		return nil, err
 	}

@@ -132,7 +132,9 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 		}
 	}
 	for _, f := range s.Found() {
-		list = append(list, s.leftoverOf(&f))
+		if !f.on.Pinned() { // only the operator gives such an image up
+			list = append(list, s.leftoverOf(&f))
+		}
 	}
 	for _, v := range s.host.All() {
 		if r := v.State().Accepted; v.Image != nil && !r.IsZero() && !slices.Contains(r.Copies(), s.host.ID) {

@@ -80,7 +80,13 @@ func (s *Storage) UseDisks(list []disks.Config) error {
 			return fmt.Errorf("disk %q still holds the log of %s: keep its [[disk]] table until it is empty, and type: blockrepl disk drain %s/%[1]s", l.On, l.Name, s.host.ID)
 		}
 	}
-	return s.host.Disks.Configure(list)
+	err := s.host.Disks.Configure(list)
+	for _, v := range s.host.All() {
+		if s.host.Disks.Pins(v.Path()) {
+			v.DescribeSoon()
+		}
+	}
+	return err
 }
 
 // homeOf returns the id of the store that has a volume's log, or false if it has none yet.

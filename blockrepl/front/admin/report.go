@@ -139,8 +139,8 @@ func (d *API) foundLogs() (list finding.List) {
 			ids = append(ids, id.String())
 		}
 		why := fmt.Sprintf("disk %s has writes and snapshots that no copy uses (volume id %s)", st.Disk, units.Some(ids, 3))
-		f := finding.New(finding.FoundLog, why, finding.Advise("if a volume lacks data: on %s, configure all disks and thin pools, "+
-			"move a data directory that was restored from a backup aside, restart the server, and use `blockrepl volume recover`; %v", d.server.ID(),
+		f := finding.New(finding.FoundLog, why, finding.Advise("if a volume lacks data: on %s, configure all disks, thin pools and store_for keys, "+
+			"move a data directory that was restored from a backup aside, restart the server, and use `blockrepl volume recover` if it then finds an image; %v", d.server.ID(),
 			finding.If("no volume lacks data", finding.Run("disk discard", st.LogName(logs[0]), "--accept-loss"))))
 		f.Disk = st.Disk
 		list = append(list, f)

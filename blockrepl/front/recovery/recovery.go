@@ -166,6 +166,10 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	if err := cmp.Or(o.Use(p.Options), o.Check(h.Known())); err != nil {
 		return r, fmt.Errorf("%w: image %s: %w", lifecycle.ErrBadRequest, p.Image.Path, err)
 	}
+	o.Image, err = s.server.Storage().PinnedPath(p.Image.Path, o.Name)
+	if err != nil {
+		return r, err
+	}
 	o.Template.Began = terms.Event{Cause: terms.Recovered, Origin: terms.Origin{Volume: p.Image.Owner}}
 	r = client.RecoverReport{Volume: q.Volume, Image: p.Image.FoundImage, Warnings: p.Warnings}
 	r.Members = roster.Strings(o.All())

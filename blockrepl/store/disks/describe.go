@@ -109,7 +109,8 @@ func (sh *descriptionStore) write(d *Description) error {
 		case sh.lvm != nil:
 			return true, sh.lvm.SetNote(lv, nil)
 		}
-		if _, _, err := sh.host.Stat(sh.path); err != nil { // the disk may have just been unmounted
+		// The disk may have just been unmounted. The name of a pinned image is no file.
+		if _, _, err := sh.host.Stat(sh.path); err != nil && filepath.Ext(sh.path) != pinnedSuffix {
 			return false, err
 		}
 		if d != nil {
@@ -131,7 +132,7 @@ func removeAll(host Host, paths ...string) error {
 }
 
 // Outlives reports whether the image with that handle would survive the loss of the data directory. Only such images
-// have a Description.
+// have a Description beside them.
 func (s *Set) Outlives(handle string) bool { return s.read(handle).outlives() }
 
 // Foreign reads the Description of the image with that handle. foreign is true if another data directory has used the
@@ -156,6 +157,14 @@ func (s *Set) Describe(handle string, d Description) error {
 	if sh == nil {
 		return err
 	}
+	if err := s.describeIn(sh, d); err != nil {
+		return err
+	}
+	s.forgetFound(l)
+	return nil
+}
+
+func (s *Set) describeIn(sh *descriptionStore, d Description) (err error) {
 	was, _ := sh.read() // an unreadable description is simply replaced
 	d.Cluster = s.o.Cluster
 	d.Server = record.MustServerID(s.o.Server)
@@ -168,6 +177,5 @@ func (s *Set) Describe(handle string, d Description) error {
 	if err != nil && (d.Standing != client.StandingPartial || sh.write(nil) != nil) {
 		return fmt.Errorf("describe image %s: %w", sh.path, err)
 	}
-	s.forgetFound(l)
 	return nil
 }

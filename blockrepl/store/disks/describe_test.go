@@ -14,3 +14,12 @@ func TestDescriptionOfVersion1IsRead(t *testing.T) {
 		t.Errorf("got %+v, %v", d, err)
 	}
 }
+
+func TestDescriptionOfAPinnedImageIsFoundByItsWholePath(t *testing.T) {
+	for path, want := range map[string]string{"/dev/vg0/db": "v", "/dev/vg1/db": ""} {
+		sh := descriptionStore{host: OS{Files: datadir.OSFiles{}}, run: ungated, path: "testdata/v1/" + pinnedName(path)}
+		if d, err := sh.read(); d.Name != want {
+			t.Errorf("%s: got %+v, %v", path, d, err)
+		}
+	}
+}

@@ -34,7 +34,7 @@ const (
 // Found is a found image: one that another data directory has left on a disk of this server.
 type Found struct {
 	Location
-	Handle    string // the path of its ".found-" link
+	Handle    string // the path of its ".found-" link; but see Pinned
 	Path      string
 	Length    int64 // of the file or logical volume
 	UsedBytes int64
@@ -77,8 +77,11 @@ func (s *Set) FoundOf(volume record.VolumeID) (Found, bool) {
 	return Found{}, false
 }
 
-// Adopted returns the found image that handle links to, or false if it links to none.
+// Adopted returns the found image that handle links to or names, or false.
 func (s *Set) Adopted(handle string) (Found, bool) {
+	if f, ok := s.FoundPinned(handle); ok {
+		return f, true
+	}
 	own := s.foundHandle(s.read(handle))
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -239,7 +242,7 @@ func (s *Set) examine(f Found, sh *descriptionStore) {
 func (s *Set) noteFound(f Found) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	if s.read(f.Handle).target != "" {
+	if f.Pinned() || s.read(f.Handle).target != "" {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.found[f.Handle] = f
@@ -301,9 +304,9 @@ func (s *Set) Adopt(handle string, f Found) error {
 // Bequeath durably replaces the description of the found image f by d, whose RecoveredAs names the volume that will
 // take the image over.
 func (s *Set) Bequeath(f Found, d Description) error {
-	sh, err := s.descriptionStoreOf(s.read(f.Handle))
-	if sh == nil {
-		return cmp.Or(err, fmt.Errorf("image %s: %w", f.Path, fs.ErrNotExist))
+	sh, err := s.storeOfFound(&f)
+	if err != nil {
+		return err
 	}
 	d.Since = cmp.Or(d.Since, s.o.Wall().UTC().Truncate(time.Second))
 	d.Incarnation = Description{}.Incarnation
@@ -319,6 +322,9 @@ func (s *Set) Bequeath(f Found, d Description) error {
 
 // DiscardFound deletes a found image as soon as its disk answers, unless a copy has adopted it.
 func (s *Set) DiscardFound(handle string) error {
+	if f, ok := s.FoundPinned(handle); ok {
+		return s.discardPinned(&f)
+	}
 	l := s.read(handle)
 	s.changing.Lock()
 	err := s.o.Host.Rename(handle, filepath.Join(s.dir, deletedPrefix+l.file()+foundSuffix))

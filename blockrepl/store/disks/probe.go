@@ -173,6 +173,7 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f probeResult) {
 		d.examined.Store(false)
 		s.noteMount(d, c, f.FileSystem)
 	}
+	s.scanPinned(d)
 	if !d.examined.Load() {
 		d.examined.Store(s.scanFound(d) == nil) // the next probe tries again; a full data directory must not fail the disk
 	}

@@ -73,7 +73,8 @@ type Set struct {
 	mu           sync.Mutex // guards the fields below, and the marked fields of each disk
 	disks        []*disk    // all disks but Data; a change also needs the lock changing
 	dataDraining bool
-	found        map[string]Found       // the found images by Handle; a change also needs the lock changing
+	found        map[string]Found       // the found images by Handle; a change also needs the lock changing, unless it is pinned
+	released     map[string]bool        // the Paths of pinned images that a late scan must not list as found again
 	settled      map[ImageKey]bool      // see Settled
 	probes       map[string]*imageProbe // the running probes, by the image's handle
 	hung         map[string]*gate       // the gates of unlisted disks that were given up, by the image's path
@@ -134,7 +135,7 @@ func newSet(o Options) *Set {
 	if o.DrawOnReserve == nil {
 		o.DrawOnReserve = func(write func() error) error { return write() }
 	}
-	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{}, settled: map[ImageKey]bool{},
+	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{}, settled: map[ImageKey]bool{}, released: map[string]bool{},
 		probes: map[string]*imageProbe{}, hung: map[string]*gate{}, dataPool: newGate()}
 }
 
