@@ -143,6 +143,30 @@ func TestRecipeThinPoolsAsDisks(t *testing.T) {
 	})
 }
 
+// TestRecipeThinPoolOfThePreviousReleaseGetsAStore upgrades a killed server whose only copies are in a thin pool, and then moves
+// their logs and snapshots to a disk with the key store.
+func TestRecipeThinPoolOfThePreviousReleaseGetsAStore(t *testing.T) {
+	inCampaign(t)
+	const whole = `
+			healthy db; io db -c 'read -P 2 0 1M' -c 'read -P 1 1M 3M'; on db vg1
+			healthy copy; io copy -c 'read -P 1 0 4M'; on copy vg1
+			qemu-io -r -f raw -c 'read -P 1 0 4M' 'nbd://127.0.0.1:10001/db%3Fat=monday'`
+	runOnLVM(t, []lvmStep{
+		{"PreviousRelease", `prepare; sed -i '/^images/d' /fs/a.toml; sed -i s/20s/4s/ /fs/?.toml
+			group vg1; disk one vg1/thin; install ` + releasedProgram(t, previousCommit) + ` /fs/bin/blockrepl
+			start b; start c; start a; await says 'link up" peer=b' cat /fs/a.log; await says 'link up" peer=c' cat /fs/a.log
+			/fs/bin/blockrepl volume create db 8MiB --servers a; io db -c 'write -P 1 0 4M'
+			/fs/bin/blockrepl snapshot create db@monday; /fs/bin/blockrepl volume clone db@monday copy --servers a
+			io db -c 'write -P 2 0 1M'`},
+		{"Upgrade", `crash a; install /usr/local/bin/blockrepl /fs/bin/blockrepl; start a` + whole},
+		{"Store", `crash a; mkdir /fs/ssd; mount -t tmpfs -o size=600M,uid=65534 ssd /fs/ssd
+			printf 'store = "ssd"\n[[disk]]\nname = "ssd"\npath = "/fs/ssd"\n' >>/fs/a.toml; start a
+			for name in db copy; do await says "volume=$name" grep 'checksums have moved.*disk=ssd' /fs/a.log; done` + whole},
+		{"Reboot", `io db -c 'write -P 3 4M 1M'; crash a; lvm vgchange --activate n vg1; start a` + whole + `
+			io db -c 'read -P 3 4M 1M'`},
+	})
+}
+
 // lvmStep is a script with the functions of lvm.sh. It builds on the steps before it.
 type lvmStep struct{ name, script string }
 
