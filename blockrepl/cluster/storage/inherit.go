@@ -46,7 +46,7 @@ func (s *Storage) PlanInheritance(ctx context.Context, path string, acceptLoss, 
 	if err != nil {
 		return "", err
 	}
-	if _, err := s.host.Stores.LogOf(&f.on); err != nil || !readImage {
+	if _, err := s.logOfFound(&f); err != nil || !readImage {
 		return judgeLogError(err, acceptLoss)
 	}
 	if slices.ContainsFunc(s.host.All(), func(v *volume.Volume) bool { return v.Path() == f.on.Handle || s.host.Disks.LeadsTo(v.Path(), f.Path) }) {
@@ -118,10 +118,20 @@ func (s *Storage) copyLogs(ctx context.Context, f *Found, log *stores.FoundLog, 
 	return withoutSnapshots(why), err
 }
 
+// logOfFound returns the log of a found image. It never returns stores.ErrNoLog for an image at the operator's path, whose
+// description may be stale: only the log shows that the device still holds the volume.
+func (s *Storage) logOfFound(f *Found) (*stores.FoundLog, error) {
+	log, err := s.host.Stores.LogOf(&f.on)
+	if f.on.Pinned() && errors.Is(err, stores.ErrNoLog) {
+		return nil, fmt.Errorf("the image has no usable log, so %s may hold other data by now", f.on.Handle)
+	}
+	return log, err
+}
+
 // matchingLog returns the log of a found image, unless the image was changed without it, for example by mounting it.
 // It extends a short image if grow is set, and otherwise returns image.ErrSize.
 func (s *Storage) matchingLog(f *Found, grow bool) (*stores.FoundLog, error) {
-	log, err := s.host.Stores.LogOf(&f.on)
+	log, err := s.logOfFound(f)
 	if err != nil {
 		return nil, err
 	}

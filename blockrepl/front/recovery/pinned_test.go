@@ -72,6 +72,21 @@ func TestWrongDeviceGetsNoLogAndOutlastsADiscard(t *testing.T) {
 	})
 }
 
+// A description can outlast a purged volume, whose device may have been reused since.
+func TestDeviceWithoutALogNeedsAcceptLoss(t *testing.T) {
+	inLab(t, 1, func(t *testing.T, l *lab) {
+		l.crashOnDevice()
+		l.reinstall(a)
+		time.Sleep(time.Minute)
+		f, _ := l.Servers[a].Disks().FoundPinned(device)
+		purged := f.Description
+		purged.Volume = record.VolumeID{1}
+		l.Must(nil, l.Servers[a].Disks().Bequeath(f, purged))
+		l.refuses(client.RecoverRequest{Volume: "v"}, "may hold other data")
+		l.wantText(l.recover(client.RecoverRequest{Volume: "v", AcceptLoss: true, DryRun: true}).Warnings, "may hold other data")
+	})
+}
+
 // shortHost treats each image as too short, and notes whether one was extended.
 type shortHost struct {
 	labHost
