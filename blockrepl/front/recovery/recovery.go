@@ -271,7 +271,7 @@ func (s *Service) assignImages(ctx context.Context, p *plan, o *volume.Options) 
 // earlier attempt at the recovery holds it, or an unfinished volume from a [[volume]] section of the configuration.
 func (s *Service) assignImage(ctx context.Context, q assignRequest) (_ relay.None, err error) {
 	if v := s.server.Volume(q.Name); v != nil && v.Options().Servers[0] == s.server.ID() {
-		if f, ok := s.server.Disks().Adopted(v.Path()); ok && f.RecoveredAs == v.ID() && v.State().Roster.Number == 0 {
+		if f, ok := s.server.Disks().Adopted(v.Path()); ok && !v.ID().IsZero() && f.RecoveredAs == v.ID() && v.State().Roster.Number == 0 {
 			_, err = s.server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{ID: v.ID(), Skip: lifecycle.Forced})
 		}
 	}

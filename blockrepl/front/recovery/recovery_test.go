@@ -241,6 +241,7 @@ func (l *lab) stays(i int) {
 	l.drive(i).Fill(0)
 	time.Sleep(15 * time.Second)
 	l.drive(i).Repair()
+	time.Sleep(2 * time.Second) // a journal without a reserve keeps its last reading of the free space for a moment
 	if !bytes.Equal(l.read(i, l.image(i)), before) {
 		l.T.Errorf("the image on server %d has changed", i)
 	}
