@@ -33,7 +33,7 @@ TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is cr
 much faster than filling an existing one. It is called VOLUME.partial until it is whole. The
 backup supplies the options that no flag gives. The command names and leaves out the options that
 do not fit this cluster. It also leaves out the label if you restore under another name.
-If the archive has a second history, the command prints the --at NUMBER/CHECKSUM that restores it.
+If the archive has a second history, the command prints the --at NUMBER/CHECKSUM to restore it.
 --from and --to are other spellings of --archive and --at.
 If somebody has deleted or overwritten the backups in a bucket with versioning, add --as-of.
 
