@@ -144,6 +144,7 @@ type Space struct {
 type Shed struct {
 	Full         record.ServerID
 	AllowedBytes int64
+	JoinedBytes  int64 // the limit for a server that is catching up, at least AllowedBytes; 0: none
 }
 
 // Compared tells the state machine the result of a scrub: whether this server's image differs from a peer's, and

@@ -236,10 +236,13 @@ func (r *Replica) shed() {
 	r.shedAbove(max(0, least/4), full, least < spaceLowJoined) // to free less is not worth a resync
 }
 
-// onShed spares a server that is catching up, whose resync would otherwise begin again and again.
 func (r *Replica) onShed(ev Shed) {
-	if r.master != nil && r.master.serving {
-		r.shedAbove(ev.AllowedBytes, ev.Full, false)
+	if r.master == nil || !r.master.serving {
+		return
+	}
+	r.shedAbove(ev.AllowedBytes, ev.Full, false)
+	if ev.JoinedBytes > 0 {
+		r.shedAbove(ev.JoinedBytes, ev.Full, true)
 	}
 }
 

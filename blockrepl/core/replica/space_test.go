@@ -99,6 +99,17 @@ func TestStatusNamesTheSpaceThatALargeChangeNeeds(t *testing.T) {
 // space stays short and the client writes.
 func TestRecordsForAJoinedServerGoBeforeSnapshots(t *testing.T) {
 	const scarce = SpaceReserve + 80<<20 // reclaim.Disk.Scarce
+	wantJoinedServerShed(t, Space{Free: spaceLow - 1}, Space{Free: scarce + 8<<20}, Space{Free: scarce})
+}
+
+func TestRecordsForAJoinedServerGoOnRequest(t *testing.T) {
+	limit := Shed{JoinedBytes: 32 << 20}
+	wantJoinedServerShed(t, Shed{}, limit, limit)
+}
+
+// wantJoinedServerShed checks that a backlog of 40 MiB survives the event keeps, but not the event drops. The next resync
+// lags by 16 MiB, and must complete despite the event later.
+func wantJoinedServerShed(t *testing.T, keeps, drops, later Event) {
 	c := newLargeCluster(t, 2, roster.Continue)
 	for _, n := range c.nodes {
 		n.cfg.Create.Keep = 1 << 30
@@ -108,7 +119,7 @@ func TestRecordsForAJoinedServerGoBeforeSnapshots(t *testing.T) {
 	a, b := c.node("a"), c.node("b")
 	conn := a.open("db", 1)
 	large := noise(4 << 20)
-	writeAndLeave := func(writes int, free int64) (kept int64) {
+	writeAndStep := func(writes int, ev Event) (kept int64) {
 		for range writes {
 			op := &Op{Conn: conn, Rec: record.NewWrite(0, large)}
 			a.step(Submit{[]*Op{op}})
@@ -116,7 +127,7 @@ func TestRecordsForAJoinedServerGoBeforeSnapshots(t *testing.T) {
 			a.mustComplete(op)
 		}
 		a.step(ImageSynced{Seq: a.r.applied})
-		a.step(Space{Free: free})
+		a.step(ev)
 		c.pass(200 * time.Millisecond)
 		return a.r.keptBytes.Above(a.base.Seq)
 	}
@@ -125,7 +136,7 @@ func TestRecordsForAJoinedServerGoBeforeSnapshots(t *testing.T) {
 		(&script{t: t, c: c}).fsync(b)
 		c.pass(time.Second)
 	}
-	writeAndLeave(1, 1<<40)
+	writeAndStep(1, Space{Free: 1 << 40})
 	c.kill("b")
 	c.pass(3 * time.Second)
 	b.replace()
@@ -134,10 +145,10 @@ func TestRecordsForAJoinedServerGoBeforeSnapshots(t *testing.T) {
 	c.pass(time.Second)
 
 	b.frozen = true
-	if kept := writeAndLeave(10, spaceLow-1); kept < 40<<20 {
+	if kept := writeAndStep(10, keeps); kept < 40<<20 {
 		t.Fatalf("only %d bytes are kept, although no snapshot is in danger", kept)
 	}
-	if kept := writeAndLeave(0, scarce+8<<20); kept > 0 {
+	if kept := writeAndStep(0, drops); kept > 0 {
 		t.Fatalf("%d bytes are kept, although snapshots are about to go", kept)
 	}
 	thaw()
@@ -146,7 +157,7 @@ func TestRecordsForAJoinedServerGoBeforeSnapshots(t *testing.T) {
 
 	task := b.tasks[len(b.tasks)-1]
 	b.frozen = true
-	if kept := writeAndLeave(4, scarce); kept < 16<<20 {
+	if kept := writeAndStep(4, later); kept < 16<<20 {
 		t.Fatalf("only %d bytes are kept for a resync that lags a little", kept)
 	}
 	thaw()

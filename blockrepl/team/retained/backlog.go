@@ -11,15 +11,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: each measurement. Does: holds a project's backlogs, the records that its volumes keep for absent servers or for
+// Comes from: each measurement. Does: holds a project's backlogs, the records that its volumes keep for lagging servers or for
 // the archive, to the unused part of its bound, on a disk that is getting short. Goes to: volume.Volume.LimitTail, and
-// volume.Volume.Shed on each volume's master, which decides for all copies what they keep for absent servers.
+// volume.Volume.Shed on each volume's master, which decides for all copies what they keep for lagging servers.
 
 // backlogLimit is the largest backlog of a volume that a server accepts.
 type backlogLimit struct {
 	Volume record.VolumeID `json:"volume"`
 	Server record.ServerID `json:"server"`
 	Bytes  int64           `json:"bytes"`
+	// JoinedBytes replaces Bytes for a server that is catching up. 0 means no limit.
+	JoinedBytes int64 `json:"joined_bytes,omitempty"`
 }
 
 var backlogRoute = relay.Route[[]backlogLimit, relay.None]{Path: "/peer/projects/backlogs"}
@@ -40,14 +42,15 @@ func (k *Keeper) limitBacklogs(ctx context.Context) {
 	var masters []record.ServerID
 	for i, v := range volumes {
 		a := k.accountOf(projects[i])
-		bytes, limited := a.backlogMax(v.Store().Reclaim.Log().Disk(), count[projects[i]])
+		d := v.Store().Reclaim.Log().Disk()
+		bytes, limited := a.backlogMax(d, count[projects[i]])
 		if !limited {
 			v.LimitTail(0)
 			continue
 		}
 		v.LimitTail(max(1, bytes))
 		if k.mayKeepBacklog(v) {
-			limits = append(limits, backlogLimit{Volume: v.ID(), Server: k.host.ID, Bytes: bytes})
+			limits = append(limits, backlogLimit{Volume: v.ID(), Server: k.host.ID, Bytes: bytes, JoinedBytes: joinedBacklogMax(d, bytes)})
 			masters = append(masters, v.State().Accepted.Master())
 		}
 	}
@@ -71,7 +74,7 @@ func (k *Keeper) mayKeepBacklog(v *volume.Volume) bool {
 func (k *Keeper) serveBacklogs(_ context.Context, limits []backlogLimit) (relay.None, error) {
 	for _, l := range limits {
 		if v := k.host.ByID(l.Volume); v != nil {
-			v.Shed(replica.Shed{Full: l.Server, AllowedBytes: l.Bytes})
+			v.Shed(replica.Shed{Full: l.Server, AllowedBytes: l.Bytes, JoinedBytes: l.JoinedBytes})
 		}
 	}
 	return relay.None{}, nil

@@ -5,7 +5,7 @@
 //	all retained data          the oldest history and removed volumes are deleted
 //	the named snapshots alone  new snapshots and volumes are refused, and package reclaim takes these snapshots first
 //	the held snapshots alone   the writes to their volumes wait, once the disk is getting short
-//	all, with the backlogs     the records for absent servers and the archive are dropped, once the disk is getting short
+//	all, with the backlogs     the records for lagging servers and the archive are dropped, once the disk is getting short
 //
 // A lenient bound, which has come with an upgrade, refuses nothing and acts only on a disk that is nearly full.
 //
@@ -14,7 +14,7 @@
 //	keeper.go  Keeper, which measures and reports
 //	shed.go    deletes history and removed volumes
 //	stop.go    makes writes wait
-//	backlog.go drops the records for absent servers and the archive
+//	backlog.go drops the records for lagging servers and the archive
 package retained
 
 import (
@@ -67,10 +67,29 @@ func (a *account) backlogMax(d reclaim.Disk, volumes int) (bytes int64, limited 
 	return max(0, a.BoundBytes-a.Bytes()) / int64(volumes), true
 }
 
+// catchUpBytes is how far a server that is catching up may lag, although the project has used up its bound. Without it,
+// every short delay would restart a resync. A healthy volume may keep as much between two checkpoints.
+const catchUpBytes = 32 << 20
+
+// joinedBacklogMax returns the limit that replaces share, a result of backlogMax, for a server that is catching up, or 0
+// for none. To drop its records restarts its resync, so they stay until other data on disk d is about to be deleted.
+func joinedBacklogMax(d reclaim.Disk, share int64) int64 {
+	switch {
+	case d.Free < d.Scarce()+d.Reserve: // named snapshots are next
+		return max(share, 1)
+	case d.Free < beforeHistory(d):
+		return max(share, catchUpBytes)
+	}
+	return 0
+}
+
+// beforeHistory returns the free space below which disk d is about to lose history.
+func beforeHistory(d reclaim.Disk) int64 { return d.Ample() + 2*d.Reserve }
+
 // isShort reports whether disk d is too full for the project's excess. That is so before anybody's history is deleted.
 // Unless the bound is lenient, it is also so if the disk is more than half full, and less than the claims or a tenth is free.
 func (a *account) isShort(d reclaim.Disk, claims int64) bool {
-	level := d.Ample() + 2*d.Reserve
+	level := beforeHistory(d)
 	if !a.Lenient {
 		level = max(level, min(level+max(claims, d.Total/10), d.Total/2))
 	}

@@ -55,3 +55,20 @@ func TestBacklogsShareTheRestOfTheBoundOnAShortDisk(t *testing.T) {
 		}
 	}
 }
+
+func TestBacklogOfAJoinedServerIsBoundedBeforeOthersLoseData(t *testing.T) {
+	const mib = 1 << 20
+	d := reclaim.Disk{Total: 1 << 40, Reserve: 200 * mib, Need: 216 * mib}
+	for name, c := range map[string]struct{ free, share, want int64 }{
+		"short, but nothing is in danger":   {free: d.Total / 20},
+		"before history":                    {free: d.Ample() + mib, share: 100 * mib, want: 100 * mib},
+		"before history, with no share":     {free: d.Ample() + mib, want: catchUpBytes},
+		"before named snapshots":            {free: d.Scarce() + mib, share: mib, want: mib},
+		"before named snapshots, with none": {free: d.Scarce() + mib, want: 1},
+	} {
+		d.Free = c.free
+		if got := joinedBacklogMax(d, c.share); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}
