@@ -129,7 +129,8 @@ func TestOnlyKnownClientsOfARemovedShareBlockItsSerial(t *testing.T) {
 	}{
 		{name: "removed under clients", clients: known, refused: true},
 		{name: "removed while its clients were unknown", warned: true},
-		{name: "dormant on the way back to the first site", clients: known, dormant: true, warned: true},
+		{name: "made dormant under clients", clients: known, dormant: true, refused: true},
+		{name: "made dormant while its clients were unknown", dormant: true, warned: true},
 		{name: "dormant with stopped clients", clients: known, dormant: true, stopped: true},
 	} {
 		t.Run(row.name, func(t *testing.T) {

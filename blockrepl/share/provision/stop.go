@@ -95,7 +95,7 @@ func (s *Service) prepareStart(ctx context.Context, v *volume.Volume, d *shareme
 	if err := cmp.Or(v.CheckConsistent(), checkUnused(ctx, v)); err != nil {
 		return err
 	}
-	if err := s.settleStranded(ctx, v.UUID(), d, q.ClientsStopped, q.NoMajority); err != nil {
+	if err := s.settleStranded(ctx, v.UUID(), d, q.ClientsStopped, q.NoMajority); err != nil || q.ClientsStopped {
 		return err
 	}
 	return s.checkStranded(ctx, v, d)

@@ -40,7 +40,7 @@ func (s *Service) noteStranded(ctx context.Context, id record.VolumeID, status *
 
 // reviewEarlierClients returns a warning or a refusal if the clients of an earlier share could continue on other data.
 //
-// Callers from before 0.6.0 cannot say that the clients have stopped. So a creation is refused only if a removal has cut known
+// Callers from before 0.6.0 cannot say that the clients have stopped. So a creation is refused only if this cluster has cut known
 // clients off. After a warning, as for a dormant share, listenForSessions may yet find a client.
 func (c *creation) reviewEarlierClients(ctx context.Context) (warning string, err error) {
 	const advice = "; a client that continues with its cache can corrupt the data, so unmount and log out now on every client that still has the old share, or restart it"
@@ -48,20 +48,19 @@ func (c *creation) reviewEarlierClients(ctx context.Context) (warning string, er
 		return "", nil
 	}
 	dormant := sharemeta.DormantIn(c.dir.Metadata(), c.v.UUID())
-	if dormant != nil && (sharemeta.StrandedShare{Serial: dormant.Serial, Target: dormant.Target}).ReconnectsTo(&c.planned) {
-		return "clients of the dormant share reconnect by themselves, and the volume may lack their last writes" + advice, nil
-	}
 	why, known, err := c.findStranded(ctx, c.v, &c.planned)
 	switch {
-	case why == "" && err == nil:
+	case err != nil:
+		return "", err
+	case known, why != "" && c.planned.Stopped:
+		return "", errOtherData(why)
+	case dormant != nil && (sharemeta.StrandedShare{Serial: dormant.Serial, Target: dormant.Target}).ReconnectsTo(&c.planned):
+		why = "clients of the dormant share reconnect by themselves, and the volume may lack their last writes"
+	case why == "":
 		if copied, err := c.copiesDormantDisk(ctx); !copied {
 			return "", err
 		}
 		why = "clients of another volume's dormant share reconnect to this target by themselves"
-	case why == "":
-		return "", err
-	case known || c.planned.Stopped:
-		return "", errOtherData(why)
 	}
 	return why + advice, nil
 }
@@ -126,6 +125,9 @@ func (s *Service) findStranded(ctx context.Context, v *volume.Volume, d *shareme
 func whyDataDiffers(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) (why string, known bool) {
 	// A rollback and a standby's follower attach as any other writer does.
 	rewritten := slices.ContainsFunc(clients.Entries, isGateway) && !isGateway(clients.Rival("", false))
+	if rewritten && d.Stopped { // a suspended client loses its connection, so the stop may have seen no trace of it
+		why = "clients that are suspended or cut off may still have the share, and the volume has changed since they used it"
+	}
 	for _, entry := range all {
 		for _, share := range entry.Shares {
 			switch {

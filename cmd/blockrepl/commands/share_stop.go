@@ -36,7 +36,7 @@ func shareStartCommand() *cli.Command {
 		Usage:     "serve a stopped share again",
 		UsageText: "blockrepl share start VOLUME [--clients-stopped]",
 		Description: `Waits until a gateway serves the share. Refused while a client is attached to the volume. If the
-stop has disconnected clients and the volume has changed since, first unmount on those clients,
+volume has changed since the stop, first unmount and log out on all clients, also suspended ones,
 and then add --clients-stopped.
 
 EXAMPLES:
