@@ -3,6 +3,7 @@ package team_test
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -140,5 +141,43 @@ func checkRepairWhilePaused(t *testing.T, lost string) {
 		}
 		s.mustFill("ci-db")
 		s.wantBackups(false)
+	})
+}
+
+func TestArchiveBoundHidesNoBreakFromRestores(t *testing.T) {
+	inArchivedSite(t, 3, uploader.Options{}, func(ctx context.Context, s *site) {
+		v := s.Servers[0].Volume("ci-db")
+		a := &archive.Archive{Store: s.Servers[0].Uploader().Options().Store, Volume: v.UUID()}
+		s.Must(nil, v.DeclareBreak(ctx, "a block was outvoted"))
+		time.Sleep(countedWithin)
+		h, err := a.Manifest(ctx)
+		s.Must(h, err)
+		bases, err := a.Bases(ctx)
+		s.Must(bases, err)
+		if h.Break != v.LastBreak() || !slices.ContainsFunc(bases, func(b archive.BaseName) bool { return b.From.Seq >= h.Break }) {
+			s.T.Errorf("the archive has the break %d and the bases %v, want a base after the break %d", h.Break, bases, v.LastBreak())
+		}
+		s.mustFill("ci-db")
+		s.wantBackups(false)
+	})
+}
+
+// The server hears of the difference from a peer that then dies.
+func TestArchiveBoundHidesNoDifferenceFromRestores(t *testing.T) {
+	o := uploader.Options{Bases: 6 * time.Minute}
+	inArchivedSite(t, 1, o, func(ctx context.Context, s *site) {
+		up := s.Servers[0].Uploader()
+		a := &archive.Archive{Store: up.Options().Store, Volume: s.Servers[0].Volume("ci-db").UUID()}
+		h, err := a.Manifest(ctx)
+		s.Must(h, err)
+		h.Proof.Serial = time.Now().UnixNano()
+		h.Proof.Differences = []client.Difference{{Found: time.Now(), Bytes: mib, First: h.Proof.Number, Number: h.Proof.Number}}
+		up.HearProof(uploader.ProofNews{Volume: a.Volume, Archive: a.Store.String(), Proof: &h.Proof})
+		time.Sleep(o.Bases / 2)
+		h, err = a.Manifest(ctx)
+		s.Must(h, err)
+		if len(h.Proof.Differences) == 0 {
+			s.T.Error("the manifest lacks the difference, so a restore does not warn")
+		}
 	})
 }

@@ -211,6 +211,12 @@ func (u *Uploader) ChangeProof(now time.Time, change func(*Proof)) {
 	u.proof.Serial = max(u.proof.Serial+1, now.UnixNano())
 }
 
+// HasUnstoredDifferences reports whether the proof lists differences, and is newer than that of the stored manifest.
+func (u *Uploader) HasUnstoredDifferences() bool {
+	p := u.Proof()
+	return len(p.Differences) > 0 && (u.stored == nil || u.stored.Proof.Serial < p.Serial)
+}
+
 // Mending tells a new base what a comparison has found wrong in the last one.
 type Mending struct {
 	Base   BaseName // zero for a snapshot

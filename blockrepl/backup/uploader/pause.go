@@ -45,7 +45,7 @@ func (s *Service) whyPaused(id record.VolumeID) string {
 // their space anyway.
 func (a *Archiver) decidePause(now time.Time) {
 	why := a.host.Service.whyPaused(a.v.UUID())
-	if why == "" || a.base.copy != nil || a.mustRepair(now) || a.mustRenew(now) {
+	if why == "" || a.base.copy != nil || a.mustCorrect() || a.mustRepair(now) || a.mustRenew(now) {
 		a.pause.Store(nil)
 	} else {
 		a.pause.Store(&why)
@@ -54,10 +54,20 @@ func (a *Archiver) decidePause(now time.Time) {
 
 func (a *Archiver) isPaused() bool { return a.pause.Load() != nil }
 
-// mustRepair reports whether the newest base is damaged, gone or wrong. A paused project gets a new one, because the volume may
-// have no other backup.
+// mustCorrect reports whether the archive has yet to learn that a backup may be wrong, because of a break, a difference,
+// or a history that the volume has left. Restores warn only of what the archive knows, so this round must upload.
+func (a *Archiver) mustCorrect() bool {
+	end, _ := a.up.End()
+	differs := a.proving.unsaved.Load() && len(a.up.Proof().Differences) > 0
+	return a.status.Bases > 0 && (end.Seq < a.v.LastBreak() || differs || !a.up.Agrees())
+}
+
+// mustRepair reports whether the newest base is damaged, gone or wrong, or precedes a break or a gap. A paused project
+// gets a new one, because the volume may have no other backup.
 func (a *Archiver) mustRepair(now time.Time) bool {
-	return (a.rank == 0 && a.base.lost || a.isMendingDue()) && a.baseDue(now)
+	_, usable := a.usableBase()
+	lacksBase := a.base.lost || a.status.Bases > 0 && !usable
+	return (a.rank == 0 && lacksBase || a.isMendingDue()) && a.baseDue(now)
 }
 
 // mustRenew reports whether pruning needs a new base, and this server can make one once it has sent the records. baseDue
@@ -95,6 +105,9 @@ func (a *Archiver) tendPaused(ctx context.Context, now time.Time) error {
 	}
 	if err := a.up.Refresh(ctx); err != nil {
 		return err
+	}
+	if a.up.HasUnstoredDifferences() { // the server that found them may have died
+		a.proving.unsaved.Store(true)
 	}
 	if err := a.audit(ctx, now); err != nil || !due {
 		return err

@@ -350,6 +350,9 @@ func (a *Archiver) awaitUploaded(ctx context.Context, seq record.Seq) error {
 		if end, _ := a.up.End(); end.Seq >= seq {
 			return nil
 		}
+		if why := a.pause.Load(); why != nil { // waiting would keep the comparisons of other projects from running
+			return errors.New(*why)
+		}
 		if first {
 			a.job.Wake()
 		}
