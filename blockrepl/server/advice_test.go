@@ -73,8 +73,9 @@ func TestRestoreSaysWhenClientsMustWait(t *testing.T) {
 		l.Kill(0)
 		l.Kill(1)
 		time.Sleep(5 * time.Second)
-		if rep := call[client.RestoreReport](l, 2, "POST", "/v1/volumes/vol0/restore", `{"force":true}`); rep.Waits == "" {
-			t.Errorf("one of three servers restores: %+v", rep)
+		said := l.refusal(2, "/v1/volumes/vol0/restore", `{"force":true}`)
+		if !strings.Contains(said, client.CodeIncomplete) || !strings.Contains(said, "blockrepl status vol0") || l.Servers[2].Volume("vol0") == nil {
+			t.Errorf("one of three servers restores: %s", said)
 		}
 	})
 }

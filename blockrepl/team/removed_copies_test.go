@@ -87,7 +87,7 @@ func TestMemberThatDeletedTheVolumeElectsNoOutdatedCopy(t *testing.T) {
 		s.Servers[witness].Lifecycle().Expire(ctx, lifecycle.RemovedKept)
 		s.Kill(current)
 		s.settle()
-		s.Must(s.Operator(outdated).Restore(ctx, "db", client.RestoreRequest{Force: true}))
+		s.undeleteWithoutMaster(outdated, "db")
 		for _, when := range []string{"before", "after"} {
 			s.settle()
 			s.settle()
@@ -137,7 +137,7 @@ func TestUndeleteKeepsTheLastWriteAfterHalfOfTheVotersHaveDeletedTheVolume(t *te
 			}
 			s.Kill(b)
 			s.settle()
-			s.Must(s.Operator(a).Restore(ctx, "db", client.RestoreRequest{Force: true}))
+			s.undeleteWithoutMaster(a, "db")
 			s.settle()
 			s.settle()
 			if s.Servers[a].Volume("db").State().Serving {
@@ -177,7 +177,7 @@ func TestLastCopyIsNotElectedByTheMembersThatDeletedTheirs(t *testing.T) {
 		s.Servers[master].Lifecycle().Expire(ctx, lifecycle.RemovedKept)
 		s.Servers[witness].Lifecycle().Expire(ctx, lifecycle.RemovedKept)
 		s.settle()
-		s.Must(s.Operator(outdated).Restore(ctx, "db", client.RestoreRequest{Force: true}))
+		s.undeleteWithoutMaster(outdated, "db")
 		s.settle()
 		s.settle()
 		if s.Servers[outdated].Volume("db").State().Serving {
@@ -189,4 +189,13 @@ func TestLastCopyIsNotElectedByTheMembersThatDeletedTheirs(t *testing.T) {
 			s.T.Error("the promoted copy does not serve")
 		}
 	})
+}
+
+// undeleteWithoutMaster forces an undelete, which must report that the volume is back but does not serve.
+func (s *site) undeleteWithoutMaster(at int, name string) {
+	s.T.Helper()
+	_, err := s.Operator(at).Restore(s.T.Context(), name, client.RestoreRequest{Force: true})
+	if client.OutcomeOf(err) != client.OutcomeIncomplete || !strings.Contains(err.Error(), "is undeleted, but") {
+		s.T.Fatalf("got %v, want an incomplete undelete", err)
+	}
 }

@@ -126,10 +126,7 @@ func (s *service) restore(ctx context.Context, t operation.Target, q client.Rest
 		return out, err
 	}
 	out.Warning = reservation.Warning
-	if st, ok := s.host.Volume(ctx, out.Volume); ok && !slices.Contains([]client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp}, st.State) {
-		out.Waits = cmp.Or(st.Reason, string(st.State))
-	}
-	return out, nil
+	return out, s.awaitUndeleted(ctx, out.Volume)
 }
 
 // presence serves GET /v1/volumes/{name}/presence?uuid=.

@@ -52,6 +52,8 @@ func outcomeOf(a answer) outcome {
 	switch e := a.failure(); {
 	case a.status == term.ExitOK:
 		return done
+	case e.Code == client.CodeIncomplete && strings.Contains(e.Text, "is undeleted, but"):
+		return done // the message promises that the volume is back, so the ledger must insist on that
 	case e.Code == client.CodeTimeout || e.Code == client.CodeIncomplete:
 		return unknown
 	}

@@ -197,3 +197,8 @@ func TestUncordonEndsTheDrainItselfAtAnOlderServer(t *testing.T) {
 	replies{"status": {st}, "cordon": {older, client.CordonReport{}}, "drain": {refusedReply}}.
 		wantFailure(t, "server uncordon c", term.ExitError, client.CodeIncomplete, "c is still being drained")
 }
+
+func TestUndeleteWithoutAMasterIsIncompleteAtAnOldServer(t *testing.T) {
+	waits := client.RestoreReport{Volume: "db", Waits: "no master"}
+	replies{"restore": {waits}}.wantFailure(t, "volume undelete db", term.ExitError, client.CodeIncomplete, "blockrepl status db")
+}

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"context"
 	"fmt"
 	"io"
 
@@ -20,21 +21,28 @@ had that name, the command brings back the one that was removed last; "blockrepl
 names the others. A former copy, which a server keeps after it has left a volume, is outdated and
 cannot be restored.
 
+If the volume is back but clients cannot use it, as when no master is elected, the command ends
+with status 1 and says what to do next. The volume stays undeleted.
+
 EXAMPLES:
    blockrepl volume undelete vol1
    blockrepl volume undelete vol1~1a2b3c4d
 ` + volumeExits,
 		Flags: adminFlags(noMajorityFlag(), dryRunFlag()),
 		Action: adminAction(oneVolume, func(c *cli.Context, a *client.Client) error {
+			undelete := func(ctx context.Context, name string, q client.RestoreRequest) (client.RestoreReport, error) {
+				r, err := a.Restore(ctx, name, q)
+				if err == nil && r.Waits != "" { // a server of 0.5.0 answers this failure with a report
+					err = &client.CommandError{Code: client.CodeIncomplete, Next: "check with: blockrepl status " + r.Volume,
+						Text: fmt.Sprintf("volume %s is undeleted, but clients cannot use it yet: %s", r.Volume, r.Waits)}
+				}
+				return r, err
+			}
 			var r client.RestoreReport
-			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
+			return command(c, undelete, c.Args().First(), client.RestoreRequest{DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
 				defer warnOverpromised(w, r.Warning)
 				if c.Bool("dry-run") {
 					fmt.Fprintf(w, "%s would be back\n", r.Volume)
-					return
-				}
-				if r.Waits != "" {
-					fmt.Fprintf(w, "%s is restored, but clients cannot use it yet: %s\nnext: blockrepl status %[1]s\n", r.Volume, r.Waits)
 					return
 				}
 				fmt.Fprintf(w, "%s is back; %s\n", r.Volume, attachHint(c, r.Volume))
