@@ -120,11 +120,8 @@ func Described(r *roster.Roster, shared bool, historySeconds int64) disks.Descri
 	set := option.Report(r)
 	set.HistorySeconds = &historySeconds
 	values := option.OfReport(&set).With(option.Of(&client.CreateRequest{Shared: shared})).With(o.MemberValues())
-	d := disks.Description{Epoch: r.Epoch, Roster: r.Number, Options: values.Changed()}
-	if n := len(r.Forks); n > 0 {
-		d.Fork = r.Forks[n-1].ID
-	}
-	return d
+	lineage := r.Lineage()
+	return disks.Description{Epoch: r.Epoch, Roster: r.Number, Fork: lineage[len(lineage)-1], Options: values.Changed()}
 }
 
 // MemberValues returns the servers of each role as options.

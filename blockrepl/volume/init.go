@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -167,7 +168,8 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 	if err := v.prepareImage(ctx, mode, from); err != nil {
 		return out, err
 	}
-	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Init{ID: id} }); err != nil {
+	settings := roster.InitSettings(uint64(v.host.Wall().UnixNano()))
+	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Init{ID: id, Settings: settings} }); err != nil {
 		if mode != client.InitKeep {
 			err = v.overwritten(err)
 		}

@@ -57,7 +57,7 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	if err := s.checkDisk(e, o.Image); err != nil {
 		return err
 	}
-	s.vetHeadStart(e.UUID, false)
+	s.vetHeadStart(e, false)
 	if again || filepath.IsAbs(e.Image) || !s.Lifecycle.IsThere(o.Image) || s.host.Had(e.UUID) {
 		return nil
 	}
@@ -228,7 +228,7 @@ func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 	if !v.State().Witness { // a witness that was a copy still has its image open, unless that has failed
 		return v.ImageFailure()
 	}
-	s.vetHeadStart(e.UUID, true)
+	s.vetHeadStart(e, true)
 	path := v.Path()
 	for _, other := range s.host.All() {
 		if other.Path() == path && !other.State().Witness {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -66,6 +65,9 @@ func (s *Storage) Found() (list []Found) {
 		f.Standing = on.Standing
 		f.Since = on.Since
 		f.Fate = fateOf(&listed, &on.Description)
+		if by, _ := s.overruled.Load(on.Handle); by == f.Owner && f.Fate == client.FateLiving {
+			f.Fate = client.FateOverruled
+		}
 		// A recovery gives the predecessor up, even if the directory has lost it. The image does not go with the removed
 		// successor, because a recovery that fails removes its volume too.
 		if f.Fate == client.FateUnknown && f.Cluster == "" && recoveredAs.IsRemoved() {
@@ -80,7 +82,7 @@ func (s *Storage) Found() (list []Found) {
 // there is none.
 func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
 	switch n := len(listed.Forks); {
-	case listed.State == directory.Living && listed.ID == d.Volume && n > 0 && overrules(listed.Forks[n-1], listed.Overruled, d):
+	case listed.State == directory.Living && listed.ID == d.Volume && n > 0 && listed.Forks[n-1] != d.Fork && forkMayLose(d, !listed.Overruled.IsZero()):
 		return client.FateOverruled
 	case listed.State == directory.Living || listed.State == directory.New:
 		return client.FateLiving
@@ -90,27 +92,6 @@ func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
 		return client.FateRemoved
 	}
 	return client.FateUnknown
-}
-
-// overrules reports whether a volume's last fork may have given up writes that only the image described by d has.
-// abandoned is the epoch through which the operator has accepted a loss.
-func overrules(fork uint64, abandoned record.Epoch, d *disks.Description) bool {
-	lossAccepted := d.Standing == client.StandingInSync && !abandoned.Less(d.Epoch)
-	return (d.Ahead || wasOnlyCopy(d) || lossAccepted) && fork != d.Fork
-}
-
-func wasOnlyCopy(d *disks.Description) bool {
-	return d.Standing == client.StandingInSync && d.Options[option.Servers] == d.Server.String()
-}
-
-// isOverruledHere applies overrules to this server's own roster, which shows a fork before the directory does.
-func (s *Storage) isOverruledHere(f *Found) bool {
-	v := s.host.ByID(f.Owner)
-	if v == nil || f.Owner != f.Description.Volume {
-		return false
-	}
-	own := v.State().Accepted
-	return len(own.Forks) > 0 && overrules(own.Forks[len(own.Forks)-1].ID, own.Overruled, &f.Description)
 }
 
 // headStart returns the found image from which a new copy of the volume should start, so that less must be copied.
@@ -131,15 +112,20 @@ func (s *Storage) headStart(id record.VolumeID) (best disks.Found, ok bool) {
 	return best, ok
 }
 
-// vettedHeadStart implements disks.Options.HeadStart. It withholds an image with snapshots until vetHeadStart has passed
-// it, because a restart forgets which images are spared.
+// vettedHeadStart implements disks.Options.HeadStart. It withholds an image that is whole or has snapshots until
+// vetHeadStart has passed it, because a restart forgets which images are spared.
 func (s *Storage) vettedHeadStart(id record.VolumeID) (disks.Found, bool) {
 	f, ok := s.headStart(id)
 	if _, vetted := s.spared.Load(f.Handle); !ok || vetted {
 		return f, ok
 	}
-	if f.Incarnation == s.host.Data.Identity.Incarnation && s.host.SavedState(id).UUID == id { // the copy has only lost its link
-		return f, true
+	if f.Incarnation == s.host.Data.Identity.Incarnation {
+		if own := s.host.SavedState(id); own.UUID == id { // the copy has only lost its link
+			return f, !isWhole(&f.Description) || lineageOf(&own.Roster).continues(&f.Description)
+		}
+	}
+	if isWhole(&f.Description) && f.RecoveredAs != id {
+		return f, false
 	}
 	named, err := s.host.SnapshotsOfFound(&f)
 	return f, err == nil && len(named) == 0
@@ -154,7 +140,8 @@ func (s *Storage) HasHeadStart(id record.VolumeID) bool {
 // vetHeadStart keeps a new copy of a volume from reusing, and so overwriting, a found image that may hold blocks which
 // the volume has lost, a snapshot that no copy has, or writes that its next master may lack. A witness reuses no image,
 // unless it is about to become a copy.
-func (s *Storage) vetHeadStart(id record.VolumeID, becomesCopy bool) {
+func (s *Storage) vetHeadStart(e *datadir.Entry, becomesCopy bool) {
+	id := e.UUID
 	ctx := s.host.Running // no timeout is needed, because each call below has its own
 	for _, f := range s.Found() {
 		if f.Owner != id || f.on.Pinned() {
@@ -165,7 +152,11 @@ func (s *Storage) vetHeadStart(id record.VolumeID, becomesCopy bool) {
 		listed, _ := s.Directory.Metadata().Volume(id)
 		witness := slices.ContainsFunc(listed.Members, func(m directory.Seat) bool { return m.ID == s.host.ID && m.Role == roster.Witness })
 		im := s.leftoverOf(&f)
-		s.spared.Store(f.on.Handle, witness && !becomesCopy || !s.Leftovers.MayOverwrite(ctx, &im, f.on.Ahead))
+		spared := witness && !becomesCopy || !s.Leftovers.MayOverwrite(ctx, &im, f.on.Ahead)
+		if !spared && listed.State != directory.Living { // the directory has named no members to ask
+			spared = s.askDescent(ctx, &f, e.Servers) != descentConfirmed
+		}
+		s.spared.Store(f.on.Handle, spared)
 	}
 }
 
@@ -180,8 +171,9 @@ func (s *Storage) leftoverOf(f *Found) leftover.Image {
 	}
 	listed, _ := s.Directory.Metadata().Volume(f.Owner)
 	im.Spare = im.Spare || listed.State == directory.Gone || s.nearlyFull(f.Disk)
-	// A volume that lives without the image of its only copy may have begun anew by `volume init`, which leaves no fork.
-	im.Pinned = f.Fate != client.FateRemoved && f.Owner == f.Description.Volume && wasOnlyCopy(&f.Description)
+	// A volume that lives without the image of its only copy may have begun anew without a trace in its lineage: from an
+	// empty image, or by a `volume init` of release 0.5.0.
+	im.OperatorOnly = f.Fate != client.FateRemoved && f.Owner == f.Description.Volume && wasOnlyCopy(&f.Description)
 	return im
 }
 
@@ -195,10 +187,14 @@ func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.
 	case i < 0 || list[i].Cluster != "":
 	case list[i].Fate == client.FateLiving:
 		c = s.caseOf(ctx, im.Kind, im.Volume)
-		if c.Fate != leftover.Living || s.isOverruledHere(&list[i]) { // the volume has just been removed, or forced
+		verdict := s.askDescent(ctx, &list[i], answering(c.Reports))
+		c.Unconfirmed = verdict != descentConfirmed
+		if c.Fate != leftover.Living || verdict >= descentDoubted { // the volume has just been removed, or forced
 			c.Fate = leftover.Unknown
 		}
 		c.SoleSnapshots = s.hasSoleSnapshots(ctx, &list[i], &c)
+	case list[i].Fate == client.FateOverruled:
+		c.Unconfirmed = true
 	case list[i].Fate == client.FateUnknown: // the directory may not have answered yet
 		c.SoleSnapshots = s.hasSoleSnapshots(ctx, &list[i], &c)
 	case list[i].Fate == client.FateRemoved && listed.State != "":
@@ -208,6 +204,16 @@ func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.
 		}
 	}
 	return c
+}
+
+// answering returns the servers that have reported on the volume.
+func answering(reports []leftover.Report) (servers []record.ServerID) {
+	for _, r := range reports {
+		if r.State != "" {
+			servers = append(servers, record.MustServerID(r.Server))
+		}
+	}
+	return servers
 }
 
 // hasSoleSnapshots reports whether f may have a named snapshot that was not removed, and that no member has intact.
@@ -278,6 +284,7 @@ func (s *Storage) DiscardFound(ctx context.Context, q client.DiscardRequest) (cl
 
 func (s *Storage) discardFound(handle string) error {
 	s.spared.Delete(handle)
+	s.overruled.Delete(handle)
 	err := s.host.Disks.DiscardFound(handle)
 	if err == nil && !s.host.Disks.Pins(handle) {
 		s.host.Logger.Info("an image that another data directory had left on a disk is deleted", "image", handle)

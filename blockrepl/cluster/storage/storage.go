@@ -57,6 +57,7 @@ type Storage struct {
 	// image is deleted.
 	givingWay chan struct{}
 	spared    sync.Map // by the handle of each vetted found image: true if no resync may overwrite it
+	overruled sync.Map // by the handle of a found image: the id of the volume whose master has denied descending from it
 	sharings  sharings
 	described map[keptState]bool // the kept images whose descriptions are current; only describeKept uses it
 }
@@ -82,6 +83,7 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	s.stagingImages = staging.New(stagingServer{s}, h.ImageDir(), stagingServer{s}.sumsOf, h.Pacer.NewGate(pacer.Restore))
 	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Relay: h.Relay, Reservations: h.Reservations, Timeout: 2 * h.PeerTimeout}
 	s.meter = usage.New(usage.Options{Server: usageServer{s}, Jobs: h.Jobs, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})
+	lineageRoute.Serve(h.Relay, s.serveLineage)
 	offerRoute.Serve(h.Relay, s.takeOffer)
 	staysRoute.Serve(h.Relay, s.serveStays)
 	endangeredRoute.Serve(h.Relay, s.serveEndangered)

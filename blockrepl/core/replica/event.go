@@ -297,7 +297,10 @@ type InitStart struct {
 
 // Init: the operator creates the volume on this server alone, from the content of its image. It ends an
 // InitStart even if it is refused.
-type Init struct{ ID uint64 }
+type Init struct {
+	ID       uint64
+	Settings roster.Settings // changes, for Settings.Apply
+}
 
 // InitEnd tells the state machine that writing the volume's initial content, which InitStart announced, has failed or
 // was canceled. After Init it has no effect.

@@ -182,7 +182,7 @@ func (r *Replica) initialize(ev Init) {
 	if r.distrustReason == "" { // there was no InitStart: block creation by other servers from now on
 		r.distrustReason = r.cfg.Say(health.Fact(health.WhyInitCreates))
 	}
-	r.beginCandidacy(&candidate{why: creating, alone: true, command: ev.ID})
+	r.beginCandidacy(&candidate{why: creating, alone: true, command: ev.ID, settings: ev.Settings})
 }
 
 // firstState returns the state of the volume's first epoch, in which every initial member that holds a copy is in sync.
@@ -192,6 +192,9 @@ func (r *Replica) firstState() (wire.State, bool) {
 	st := r.initialState()
 	st.Epoch = r.candidate.epoch
 	st.Number = 1
+	if r.candidate.alone {
+		st.Settings = st.Settings.Apply(r.candidate.settings)
+	}
 	st.Members = slices.Clone(st.Members)
 	for i := range st.Members {
 		m := &st.Members[i]

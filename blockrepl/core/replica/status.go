@@ -42,7 +42,8 @@ type Status struct {
 	Slow  pace.Slow
 	Waits pace.Waits
 
-	Suspect bool // a scrub has found that the local image differs from a peer's
+	Distrusted bool // the local copy needs a resync before it counts
+	Suspect    bool // a scrub has found that the local image differs from a peer's
 
 	Hangs bool // no fsync of the journal has ended for longer than peer_timeout
 
@@ -166,7 +167,7 @@ func (r *Replica) Status(now Time) Status {
 		r.hearThroughLinks()
 	}
 	v := Status{
-		Name: r.cfg.Create.Name, Self: r.cfg.Self, Role: r.role(), Blank: r.blank(), Config: *r.state(), Epoch: r.hard.Following,
+		Name: r.cfg.Create.Name, Self: r.cfg.Self, Role: r.role(), Blank: r.blank(), Distrusted: r.distrustReason != "", Config: *r.state(), Epoch: r.hard.Following,
 		Size: r.clientMaps.Applied.Size, Holder: r.Holder(), Serving: r.role() == wire.RoleMaster && r.master.serving,
 		First: r.first, Last: r.last.Seq, Durable: r.durable, Committed: r.commit,
 		Applied: r.applied, Checkpoint: r.hard.Checkpoint, Counters: maps.Clone(r.counters), Disk: r.disk,

@@ -22,6 +22,7 @@ const (
 	KeyIOPS       = "iops"          // requests per second, in decimal
 	KeyBandwidth  = "bandwidth"     // bytes per second, in decimal
 	KeyHistory    = "first_history" // a time.Duration: a new volume's initial history length; later values are in its log
+	KeyInit       = "init"          // the id of the `volume init` that created the volume; see InitSettings
 	KeyNames      = "names"         // the old names that a renamed volume has kept; see package directory
 	KeyFollow     = "follow"        // a Follow other than FollowOff
 	KeyPromoted   = "promoted"      // the master that the operator chose; see package follow
@@ -70,7 +71,7 @@ func (s Settings) Apply(changes Settings) Settings {
 // Chosen returns only the options that the operator chooses. It omits the keys that the servers maintain, and those
 // that only describe the volume.
 func (s Settings) Chosen() Settings {
-	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyClaim + "= " + KeyContinues + "= " + KeyRestoring + "= " + KeyRestoredAt + "=")
+	return s.Apply(KeyInit + "= " + KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyClaim + "= " + KeyContinues + "= " + KeyRestoring + "= " + KeyRestoredAt + "=")
 }
 
 // Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.

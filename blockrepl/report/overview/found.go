@@ -106,7 +106,7 @@ func nameOrphans(s *client.ClusterStatus, server *client.ServerStatus, orphans [
 		case f.Cluster != "":
 			of += " in cluster " + f.Cluster
 		case f.Fate == client.FateOverruled:
-			of += " with the writes that a forced promotion has given up"
+			of += " with the writes that an init or a forced promotion has given up"
 		case f.Fate == client.FateGivenUp:
 			of += ", which was given up"
 		}
@@ -122,6 +122,9 @@ func nameOrphans(s *client.ClusterStatus, server *client.ServerStatus, orphans [
 		name = freeName(s, name)
 	}
 	found[0].Next = finding.Advise("to make it a volume: %v", finding.Run("volume recover", name, "--from", orphans[0].Path))
+	if orphans[0].Fate == client.FateOverruled { // no step, because the command destroys data
+		found[0].Next = finding.Advise("%v (`%s` would delete the image)", found[0].Next, finding.Run("disk discard", orphans[0].Path, "--accept-loss").Text)
+	}
 	finding.AddToServer(server, found...)
 }
 

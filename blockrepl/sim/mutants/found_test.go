@@ -9,7 +9,7 @@ var foundImages = area{"blockrepl", []mutation{
 		{"case !foreign || id.IsZero() || d.RecoveredAs == id:", "case !foreign || id.IsZero() || d.RecoveredAs == id || d.Volume == id:"},
 	}},
 	{"delete the last image of an unreachable volume", test("TestOnlyImageStaysUntilItIsRecovered"), edits{
-		{"case l.objection == nil && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open && !l.Pinned", "case (l.objection == nil || l.Kind == FoundImage) && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open"},
+		{"case l.objection == nil && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open && !l.OperatorOnly && !c.Unconfirmed", "case (l.objection == nil || l.Kind == FoundImage) && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open"},
 	}},
 	{"delete the last image of a volume that was given up", test("TestImageOfARemovedVolumeGoesWithItUnlessThatWasGivenUp"), edits{
 		{"return client.FateGivenUp", "return client.FateRemoved"},

@@ -38,8 +38,8 @@ type Description struct {
 	// Epoch and Roster are the version of the roster that the copy knew last.
 	Epoch  record.Epoch `json:"epoch,omitzero"`
 	Roster uint64       `json:"roster,omitempty"`
-	// Ahead is set if this copy was in sync and another was not. Fork is the id of the roster's last fork (a server
-	// forced to lead alone). If the volume has forked again since, the image may have writes that the volume lacks.
+	// Ahead is set if this copy was in sync and another was not. Fork is the last id of roster.Roster.Lineage. If the
+	// volume has had another fork or init since, the image may have writes that the volume lacks.
 	Ahead   bool              `json:"ahead,omitempty"`
 	Fork    uint64            `json:"fork,omitempty"`
 	Removed bool              `json:"removed,omitempty"`

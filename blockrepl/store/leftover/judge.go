@@ -65,6 +65,9 @@ type Case struct {
 	Early bool
 	// SoleSnapshots is set if a FoundImage may have a named snapshot that no copy has intact.
 	SoleSnapshots bool
+	// Unconfirmed is set if no copy has confirmed that the volume descends from a FoundImage. The server then neither
+	// overwrites nor deletes the image by itself.
+	Unconfirmed bool
 }
 
 // Master returns the report of the master that serves the volume, or nil.

@@ -54,8 +54,8 @@ type Image struct {
 	// Spare is set if a FoundImage may be deleted before it is Due, because no copy will use it or its disk needs the
 	// space.
 	Spare bool
-	// Pinned is set if only the operator may delete a FoundImage.
-	Pinned bool
+	// OperatorOnly is set if only the operator may delete a FoundImage.
+	OperatorOnly bool
 	// Open is set if the volume still runs here although this server is no copy any more, or a new copy has adopted the
 	// image. Such an image is never deleted; its blocks are only offered.
 	Open bool
@@ -126,7 +126,7 @@ func (k *Manager) Round(ctx context.Context) {
 		k.storeExamination(&l)
 		damaged, damage := damageOf(c.Reports)
 		switch {
-		case l.objection == nil && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open && !l.Pinned && (l.Due || l.Spare)):
+		case l.objection == nil && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open && !l.OperatorOnly && !c.Unconfirmed && (l.Due || l.Spare)):
 			k.host.Discard(&l.Image)
 		case l.Away || l.Absent || damage == "":
 			l.offered = ""
@@ -142,10 +142,10 @@ func (k *Manager) Round(ctx context.Context) {
 // MayOverwrite reports whether a resync may start from a found image, and so overwrite it. The image may hold blocks
 // that the volume has lost, so MayOverwrite first offers them to the damaged copies, and refuses if some blocks stay
 // lost. If the image was ahead of another copy, MayOverwrite also refuses while the volume has no master, because the
-// operator may yet promote that copy. It always refuses if a snapshot would be lost.
+// operator may yet promote that copy. It always refuses if a snapshot would be lost, or if the case is Unconfirmed.
 func (k *Manager) MayOverwrite(ctx context.Context, im *Image, ahead bool) bool {
 	c := k.host.Case(ctx, im)
-	if c.SoleSnapshots {
+	if c.SoleSnapshots || c.Unconfirmed {
 		return false
 	}
 	if ahead && c.Master() == nil {

@@ -193,6 +193,23 @@ func TestDistrustedCopyIsNotPromotedBesideAFoundImage(t *testing.T) {
 }
 
 func TestOnlyImageOutlastsAPromotionInItsAbsence(t *testing.T) {
+	overruleAbsentImage(t, func(h *host, disk disks.Config) {
+		h.startWith(disk)
+		h.Must(h.Operator(0).Promote(h.T.Context(), "v", client.PromoteRequest{AcceptLoss: true}))
+	})
+}
+
+func TestOnlyImageOutlastsAnInitInItsAbsence(t *testing.T) {
+	overruleAbsentImage(t, func(h *host, disk disks.Config) {
+		h.Must(nil, os.RemoveAll(filepath.Join(h.data, "journal")))
+		h.Must(nil, os.WriteFile(h.handle, slices.Repeat([]byte{1}, 1<<20), 0o600))
+		h.startWith(disk)
+		h.Must(h.Operator(0).Init(h.T.Context(), "v", client.InitRequest{Content: client.InitZero}))
+	})
+}
+
+// overruleAbsentImage calls overrule on a stopped server whose image is away. It checks that the image is kept when it returns.
+func overruleAbsentImage(t *testing.T, overrule func(*host, disks.Config)) {
 	onHost(t, true, func(t *testing.T, h *host) {
 		disk, dir, away := disks.Config{Name: "d0", Path: h.disk}, filepath.Dir(h.image), t.TempDir()
 		move := func(from, to string) {
@@ -204,8 +221,7 @@ func TestOnlyImageOutlastsAPromotionInItsAbsence(t *testing.T) {
 		h.Stop(0, true)
 		move(dir, away)
 		h.Must(nil, errors.Join(os.Remove(h.handle), os.WriteFile(h.handle, make([]byte, 1<<20), 0o600)))
-		h.startWith(disk)
-		h.Must(h.Operator(0).Promote(t.Context(), "v", client.PromoteRequest{AcceptLoss: true}))
+		overrule(h, disk)
 		h.serves()
 		h.Stop(0, true)
 		move(away, dir)
@@ -217,7 +233,7 @@ func TestOnlyImageOutlastsAPromotionInItsAbsence(t *testing.T) {
 	})
 }
 
-// An init in the image's absence leaves the same state: a healthy volume without a fork, beside a found image.
+// An init of release 0.5.0 in the image's absence leaves the same state: a healthy volume without a fork, beside a found image.
 func TestFoundImageOfAnOnlyCopyStaysBesideAHealthyVolume(t *testing.T) {
 	onHost(t, true, func(t *testing.T, h *host) {
 		h.Stop(0, true)
