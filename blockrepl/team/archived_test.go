@@ -162,22 +162,39 @@ func TestArchiveBoundHidesNoBreakFromRestores(t *testing.T) {
 	})
 }
 
-// The server hears of the difference from a peer that then dies.
+// hearProof tells the server a newer proof of ci-db with one difference, as a peer would that then dies. It returns the
+// proof that the archive has a minute later.
+func (s *site) hearProof(ctx context.Context, d client.Difference) archive.Proof {
+	up := s.Servers[0].Uploader()
+	a := &archive.Archive{Store: up.Options().Store, Volume: s.Servers[0].Volume("ci-db").UUID()}
+	h, err := a.Manifest(ctx)
+	s.Must(h, err)
+	h.Proof.Serial = time.Now().UnixNano()
+	h.Proof.Differences = []client.Difference{d}
+	up.HearProof(uploader.ProofNews{Volume: a.Volume, Archive: a.Store.String(), Proof: &h.Proof})
+	time.Sleep(time.Minute)
+	h, err = a.Manifest(ctx)
+	s.Must(h, err)
+	return h.Proof
+}
+
 func TestArchiveBoundHidesNoDifferenceFromRestores(t *testing.T) {
-	o := uploader.Options{Bases: 6 * time.Minute}
-	inArchivedSite(t, 1, o, func(ctx context.Context, s *site) {
-		up := s.Servers[0].Uploader()
-		a := &archive.Archive{Store: up.Options().Store, Volume: s.Servers[0].Volume("ci-db").UUID()}
-		h, err := a.Manifest(ctx)
-		s.Must(h, err)
-		h.Proof.Serial = time.Now().UnixNano()
-		h.Proof.Differences = []client.Difference{{Found: time.Now(), Bytes: mib, First: h.Proof.Number, Number: h.Proof.Number}}
-		up.HearProof(uploader.ProofNews{Volume: a.Volume, Archive: a.Store.String(), Proof: &h.Proof})
-		time.Sleep(o.Bases / 2)
-		h, err = a.Manifest(ctx)
-		s.Must(h, err)
-		if len(h.Proof.Differences) == 0 {
+	inArchivedSite(t, 1, uploader.Options{}, func(ctx context.Context, s *site) {
+		open := client.Difference{Found: time.Now(), Bytes: mib, First: 1, Number: 1}
+		if len(s.hearProof(ctx, open).Differences) == 0 {
 			s.T.Error("the manifest lacks the difference, so a restore does not warn")
 		}
+	})
+}
+
+func TestArchiveBoundHoldsDespiteAStoredDifference(t *testing.T) {
+	inArchivedSite(t, 1, uploader.Options{Audit: 20 * time.Second}, func(ctx context.Context, s *site) {
+		mended := client.Difference{Found: time.Now(), Mended: time.Now(), Bytes: mib, First: 1, Number: 1, RightFrom: 2}
+		if len(s.hearProof(ctx, mended).Differences) == 0 {
+			s.T.Fatal("the manifest lacks the difference")
+		}
+		s.mustFill("ci-db")
+		s.hearProof(ctx, mended)
+		s.wantBackups(false)
 	})
 }

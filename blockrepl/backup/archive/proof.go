@@ -211,10 +211,18 @@ func (u *Uploader) ChangeProof(now time.Time, change func(*Proof)) {
 	u.proof.Serial = max(u.proof.Serial+1, now.UnixNano())
 }
 
-// HasUnstoredDifferences reports whether the proof lists differences, and is newer than that of the stored manifest.
+// HasUnstoredDifferences reports whether the proof has a difference, or the repair of one, that the stored manifest lacks.
 func (u *Uploader) HasUnstoredDifferences() bool {
 	p := u.Proof()
-	return len(p.Differences) > 0 && (u.stored == nil || u.stored.Proof.Serial < p.Serial)
+	if u.stored == nil {
+		return len(p.Differences) > 0
+	}
+	isNew := func(d client.Difference) bool {
+		return !slices.ContainsFunc(u.stored.Proof.Differences, func(old client.Difference) bool {
+			return old.Snapshot == d.Snapshot && old.First == d.First && old.Found.Equal(d.Found) && old.Mended.Equal(d.Mended)
+		})
+	}
+	return u.stored.Proof.Serial < p.Serial && slices.ContainsFunc(p.Differences, isNew)
 }
 
 // Mending tells a new base what a comparison has found wrong in the last one.

@@ -58,7 +58,7 @@ func (a *Archiver) isPaused() bool { return a.pause.Load() != nil }
 // or a history that the volume has left. Restores warn only of what the archive knows, so this round must upload.
 func (a *Archiver) mustCorrect() bool {
 	end, _ := a.up.End()
-	differs := a.proving.unsaved.Load() && len(a.up.Proof().Differences) > 0
+	differs := a.proving.unsaved.Load() && a.up.HasUnstoredDifferences()
 	return a.status.Bases > 0 && (end.Seq < a.v.LastBreak() || differs || !a.up.Agrees())
 }
 
@@ -100,7 +100,7 @@ func (a *Archiver) tendPaused(ctx context.Context, now time.Time) error {
 	if due {
 		a.audited.time = time.Time{}
 	}
-	if !a.auditDue(now) {
+	if !a.auditDue(now) && !a.up.HasUnstoredDifferences() {
 		return nil
 	}
 	if err := a.up.Refresh(ctx); err != nil {
