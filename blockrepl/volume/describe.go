@@ -90,14 +90,10 @@ func (v *Volume) describe(ctx context.Context) error {
 		return err
 	}
 	d.Name = v.Name()
-	switch {
-	case !pinned:
-		return v.host.Disks.Describe(v.opt.Image, d)
-	case d.Options[option.Servers] == v.host.ID.String() && d.Options[option.Witnesses] == "" && d.Options[option.Async] == "":
+	if pinned {
 		return v.host.Disks.DescribePinned(v.opt.Image, &d)
 	}
-	// The other members of a recovered volume would overwrite whatever they have at that path.
-	return v.host.Disks.DescribePinned(v.opt.Image, nil)
+	return v.host.Disks.Describe(v.opt.Image, d)
 }
 
 // DescribeSoon updates the description of the volume's image in the background.
@@ -109,8 +105,8 @@ func (v *Volume) awaitsRecovery() string {
 	if !ok || !f.RecoveredAs.IsZero() && f.RecoveredAs == v.opt.UUID {
 		return ""
 	}
-	return fmt.Sprintf("%s was the only image of %s, and a disk may have its last writes and snapshots; `blockrepl volume recover %[2]s` brings them back, "+
-		"and `blockrepl disk discard %[3]s --accept-loss` gives them up", f.Handle, f.Name, f.Path)
+	return fmt.Sprintf("%s was an image of %s, and a disk may have its last writes and snapshots; if no other server has them, "+
+		"`blockrepl volume recover %[2]s` brings them back, and `blockrepl disk discard %[3]s --accept-loss` gives them up", f.Handle, f.Name, f.Path)
 }
 
 // Described returns the part of a description that follows from a roster and the other options.

@@ -77,7 +77,7 @@ type foundImages struct{ v *Volume }
 func (fi foundImages) copies() (list []foundCopy) {
 	v := fi.v
 	for _, f := range v.host.Disks.Found() {
-		if f.Volume != v.UUID() || f.Err != nil || v.host.Disks.LeadsTo(v.Path(), f.Path) {
+		if f.Volume != v.UUID() || f.Err != nil || f.Pinned() || v.host.Disks.LeadsTo(v.Path(), f.Path) {
 			continue
 		}
 		if c, err := v.host.foundCopyOf(&f); err == nil && c.log.Store != v.Store() {

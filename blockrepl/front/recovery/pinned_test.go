@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -50,6 +51,100 @@ func TestDeviceIsRecoveredWithItsLastWritesAndSnapshots(t *testing.T) {
 		l.hasSnapshots(contents, a)
 		if path, found := l.Servers[a].Volume("v").Path(), l.Servers[a].Disks().Found(); path != device || len(found) > 0 {
 			t.Errorf("the volume is at %s, and the found images are %+v", path, found)
+		}
+	})
+}
+
+// createOnDevices makes "v" on the devices of a and b, with c as its witness, by a [[volume]] table or by a command.
+func (l *lab) createOnDevices(byTable bool) {
+	change, id := l.Change, record.MustServerID
+	l.Change = func(o *server.Options) {
+		change(o)
+		o.OpenImage = o.DiskHost.OpenImage
+		o.Disks[0].StoreFor = []string{device}
+		if byTable {
+			o.Volumes = []volume.Options{{Name: "v", Size: size, Image: device, OnDegraded: roster.Majority,
+				Servers: []record.ServerID{id("a"), id("b")}, Witnesses: []record.ServerID{id("c")}}}
+		}
+	}
+	for i := range l.Servers {
+		l.Must(nil, l.drive(i).Files().FS.MkdirAll("/raw", 0o700))
+	}
+	if !byTable {
+		l.create(client.CreateRequest{Image: device, Witnesses: []string{"c"}}, "a", "b")
+		return
+	}
+	l.Start(a, b, c)
+	l.is("v", client.StateHealthy)
+	l.write(a, "v", 0, l.content)
+}
+
+func onDevices(t *testing.T, body func(t *testing.T, l *lab)) {
+	for name, byTable := range map[string]bool{"table": true, "command": false} {
+		t.Run(name, func(t *testing.T) {
+			inLab(t, 3, func(t *testing.T, l *lab) {
+				l.createOnDevices(byTable)
+				body(t, l)
+			})
+		})
+	}
+}
+
+func TestDeviceIsRecoveredAloneAndOthersStayUntilTheyAreAdded(t *testing.T) {
+	for _, lost := range [][]int{{a, b}, {a, b, c}} {
+		onDevices(t, func(t *testing.T, l *lab) {
+			contents := l.crashWithSnapshots(a, b)
+			before := l.read(b, l.image(b))
+			l.reinstall(lost...)
+			time.Sleep(time.Minute)
+			l.wantText(l.recover(client.RecoverRequest{Volume: "v", NoMajority: true}).Warnings, "has one copy", "volume member add")
+			l.holds("v", a)
+			l.Kill(a)
+			l.Kill(b)
+			l.Start(a, b)
+			time.Sleep(time.Minute)
+			l.holds("v", a)
+			if !bytes.Equal(l.read(b, l.image(b)), before) {
+				t.Error("the device of b has changed")
+			}
+			change := l.Change
+			l.Change = func(o *server.Options) { // as the warning advises
+				change(o)
+				o.Volumes = nil
+			}
+			l.Kill(b)
+			l.Start(b)
+			l.holds("v", a)
+			l.Must(l.operator().Member(t.Context(), "v", client.MemberRequest{Server: "b", Role: client.RoleCopy}))
+			l.hasSnapshots(contents, a, b)
+		})
+	}
+}
+
+func TestOnlyDeviceInSyncIsRecoveredBesideAWitnessAndAStaleCopy(t *testing.T) {
+	onDevices(t, func(t *testing.T, l *lab) {
+		l.Kill(b)
+		l.is("v", client.StateDegraded)
+		contents := l.crashWithSnapshots(a)
+		l.reinstall(a)
+		l.Start(b)
+		time.Sleep(time.Minute)
+		l.wantText(l.status().ClusterVolume("v").Next, "volume recover v")
+		l.refuses(client.RecoverRequest{Volume: "v"}, "server b has a copy")
+		l.recover(client.RecoverRequest{Volume: "v", AcceptLoss: true})
+		l.holds("v", a)
+		l.hasSnapshots(contents, a)
+	})
+}
+
+func TestReinstalledMemberRejoinsOnItsDevice(t *testing.T) {
+	onDevices(t, func(t *testing.T, l *lab) {
+		contents := l.crashWithSnapshots(b)
+		l.reinstall(b)
+		l.holds("v", a, b)
+		l.hasSnapshots(contents, a, b)
+		if found := l.Servers[b].Disks().Found(); len(found) > 0 {
+			t.Errorf("the device is still found: %+v", found)
 		}
 	})
 }

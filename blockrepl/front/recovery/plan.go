@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -126,6 +127,11 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 		p.Others = slices.DeleteFunc(slices.Clone(f.images), func(im storage.Found) bool {
 			return im.Server == p.Image.Server || slices.ContainsFunc(later, func(l storage.Found) bool { return l.Path == im.Path })
 		})
+	}
+	if others := o.All()[1:]; len(others) > 0 && disks.IsPinned(p.Image.Path) { // they would overwrite whatever they have at that path
+		o = volume.Options{Servers: o.Servers[:1]}
+		warnings = append(warnings, fmt.Sprintf("the volume has one copy, and lacks its former members %s and the option on_degraded; "+
+			"restart them without its [[volume]] table, if any, and use `blockrepl volume member add`, which overwrites what they have at the same path", roster.Names(others)))
 	}
 	p.Options, p.Warnings = valuesOf(&o, p.Image.Description.Options), append(f.lossWarnings(&p.Image), warnings...)
 	return p, nil

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 )
 
-// Comes from: a volume whose only image is pinned, which means at a path that the operator chose; and the probe of a disk
+// Comes from: a volume whose image is pinned, which means at a path that the operator chose; and the probe of a disk
 // whose key store_for lists that path. Does: keeps the image's Description in that disk's directory, and lists the image as
 // found if another data directory has described it. Goes to: `volume recover`.
 //
@@ -25,7 +25,10 @@ func pinnedName(path string) string {
 
 // Pinned reports whether the image is at a path that the operator chose. Handle is that path then. Path names no file, and
 // only tells the image from those that have the same path on other servers.
-func (f *Found) Pinned() bool { return filepath.Ext(f.Path) == pinnedSuffix }
+func (f *Found) Pinned() bool { return IsPinned(f.Path) }
+
+// IsPinned is Found.Pinned for the Path of an image that any server has found.
+func IsPinned(foundPath string) bool { return filepath.Ext(foundPath) == pinnedSuffix }
 
 // Pins reports whether the key store_for of a disk lists path.
 func (s *Set) Pins(path string) bool { return s.StoreFor(path) != Data }
