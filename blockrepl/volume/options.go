@@ -55,6 +55,7 @@ type Options struct {
 	// "", a volume that the cluster places follows its writer.
 	Follow roster.Follow
 	Staged bool // the image was made from a staging image since the server started
+	Fresh  bool // a command has just given the volume to this server, which neither restarts nor rejoins it
 }
 
 // NoHealing as Options.Placement.HealAfter turns healing off, where zero selects the default.

@@ -171,8 +171,8 @@ func (s *Storage) leftoverOf(f *Found) leftover.Image {
 	}
 	listed, _ := s.Directory.Metadata().Volume(f.Owner)
 	im.Spare = im.Spare || listed.State == directory.Gone || s.nearlyFull(f.Disk)
-	// A volume that lives without the image of its only copy may have begun anew without a trace in its lineage: from an
-	// empty image, or by a `volume init` of release 0.5.0.
+	// A volume that lives without the image of its only copy may have begun anew without a trace in its lineage, on a
+	// server of release 0.5.0.
 	im.OperatorOnly = f.Fate != client.FateRemoved && f.Owner == f.Description.Volume && wasOnlyCopy(&f.Description)
 	return im
 }

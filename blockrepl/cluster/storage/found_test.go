@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"encoding/json"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
@@ -63,5 +64,25 @@ func TestOnlyACopyThatDescendsFromAnImageConfirmsIt(t *testing.T) {
 		if got := descentOf(&d, replies); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
+	}
+}
+
+// The texts are formats: a roster's settings, the answer of /peer/lineage, and a part of an image's description.
+func TestLineageKeepsItsFormats(t *testing.T) {
+	const (
+		settings    = "init=3w5e11264sgsf"
+		answer      = `{"ids":[18446744073709551615,7],"loss":true,"serving":true}`
+		description = `{"fork":18446744073709551615}`
+	)
+	r := roster.Roster{Forks: []roster.Fork{{ID: 7}}, Overruled: record.Epoch{Counter: 1, Server: record.MustServerID("a")}}
+	r.Settings = settings
+	l := lineageOf(&r)
+	l.Serving = true
+	if got, err := json.Marshal(l); err != nil || string(got) != answer {
+		t.Errorf("got %s, %v, want %s", got, err, answer)
+	}
+	var d disks.Description
+	if err := json.Unmarshal([]byte(description), &d); err != nil || roster.InitSettings(d.Fork) != settings {
+		t.Errorf("got %q, %v, want %q", roster.InitSettings(d.Fork), err, settings)
 	}
 }

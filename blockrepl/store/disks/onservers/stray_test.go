@@ -208,6 +208,13 @@ func TestOnlyImageOutlastsAnInitInItsAbsence(t *testing.T) {
 	})
 }
 
+func TestImageOutlastsASecondCreationInItsAbsence(t *testing.T) {
+	overruleAbsentImage(t, func(h *host, disk disks.Config) {
+		h.Must(nil, os.RemoveAll(filepath.Join(h.data, "journal")))
+		h.startWith(disk)
+	})
+}
+
 // overruleAbsentImage calls overrule on a stopped server whose image is away. It checks that the image is kept when it returns.
 func overruleAbsentImage(t *testing.T, overrule func(*host, disks.Config)) {
 	onHost(t, true, func(t *testing.T, h *host) {
@@ -223,6 +230,9 @@ func overruleAbsentImage(t *testing.T, overrule func(*host, disks.Config)) {
 		h.Must(nil, errors.Join(os.Remove(h.handle), os.WriteFile(h.handle, make([]byte, 1<<20), 0o600)))
 		overrule(h, disk)
 		h.serves()
+		for range 8 { // a log that is shorter than the former one would be distrusted at the next start
+			h.write(0, "v", "anew")
+		}
 		h.Stop(0, true)
 		move(away, dir)
 		h.startWith(disk)
