@@ -54,7 +54,7 @@ func (l *logState) isTrusted() bool { return l.hard.DistrustReason == "" && l.ha
 func (l *logState) supersedes(stray *logState, self record.ServerID) bool {
 	reaches := cmp.Or(l.hard.Following.Compare(stray.hard.Following), cmp.Compare(l.last, stray.last)) >= 0
 	switch {
-	case !l.isTrusted():
+	case !l.isTrusted(), l.hasOtherInit(stray):
 		return false
 	case stray.transit == datadir.Transit{From: l.store, To: stray.store}: // the move was never committed
 		return true
@@ -62,6 +62,11 @@ func (l *logState) supersedes(stray *logState, self record.ServerID) bool {
 		return reaches
 	}
 	return reaches && l.hasPeer(self) && l.hard.State.Compare(&stray.hard.State.Roster) > 0
+}
+
+// hasOtherInit reports whether the volume has begun anew between the two logs, so that l has none of the writes of stray.
+func (l *logState) hasOtherInit(stray *logState) bool {
+	return stray != nil && !stray.isEmpty() && l.hard.State.Settings.Get(roster.KeyInit) != stray.hard.State.Settings.Get(roster.KeyInit)
 }
 
 func (l *logState) hasPeer(self record.ServerID) bool {
@@ -76,7 +81,7 @@ func mayExpire(stray, used *logState, self record.ServerID) bool {
 	if stray != nil && !stray.hard.State.IsZero() && !stray.isTrusted() {
 		return true
 	}
-	return used != nil && used.isTrusted() && used.hasPeer(self)
+	return used != nil && used.isTrusted() && used.hasPeer(self) && !used.hasOtherInit(stray)
 }
 
 // wholeLog returns the state of a volume's log in st, or nil if there is no complete and readable one.

@@ -62,3 +62,16 @@ func TestLogExpiresOnlyIfItCannotHaveTheOnlyWrites(t *testing.T) {
 		}
 	}
 }
+
+func TestLogFromBeforeAnInitStays(t *testing.T) {
+	a, b := roster.Server{ID: record.MustServerID("a")}, roster.Server{ID: record.MustServerID("b")}
+	stray, used := &logState{store: "stray", hard: votedState(), last: 50}, &logState{store: "used", hard: votedState(), last: 60}
+	used.hard.State.Number++
+	used.hard.State.Members, used.hard.State.InSync = []roster.Member{{Server: a}, {Server: b}}, []roster.Server{a, b}
+	for settings, want := range map[roster.Settings]bool{"": true, roster.InitSettings(7): false} {
+		used.hard.State.Settings = settings
+		if superseded, expires := used.supersedes(stray, a.ID), mayExpire(stray, used, a.ID); superseded != want || expires != want {
+			t.Errorf("with %q the log is superseded: %v, and expires: %v", settings, superseded, expires)
+		}
+	}
+}
