@@ -43,6 +43,8 @@ type Log struct {
 	packs  []*packFile // ascending and without gaps; the last one ends at last
 	bad    *CorruptError
 	damage []*CorruptError
+	// cutDone is closed once these fields show the latest Cut or Reset, or once that has failed. It is nil before the first.
+	cutDone chan struct{}
 }
 
 // beginChange takes l.write, and keeps the database open until endChange.

@@ -91,9 +91,10 @@ func (l *Log) within(seq record.Seq) error {
 // file.
 func gone(err error) bool { return errors.Is(err, ErrMissing) || errors.Is(err, errPayload) }
 
-// orTrimmed replaces the error for a missing record with ErrTrimmed if a concurrent trim explains it.
+// orTrimmed replaces the error for a missing record with ErrTrimmed or ErrNotYet if the log no longer includes seq.
 func (l *Log) orTrimmed(seq record.Seq, err error) error {
 	if gone(err) {
+		l.awaitCut()
 		if e := l.within(seq); e != nil {
 			return e
 		}

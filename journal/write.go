@@ -146,6 +146,9 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 		l.large.sync() // sync earlier payloads, because recovery does not check a log with packed files for torn payloads
 		size = 0
 	}
+	if b.Cut != nil || b.Reset != nil {
+		defer close(l.announceCut())
+	}
 	p, err := s.commit(b, size)
 	if err != nil {
 		return nil, err
@@ -174,6 +177,25 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 		l.leaveFiles()
 	}
 	return p, nil
+}
+
+// announceCut makes readers that miss a record wait until the caller closes the returned channel. Pebble deletes the
+// records before the log's fields say so, and a reader in between would report them as damaged.
+func (l *Log) announceCut() chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cutDone = make(chan struct{})
+	return l.cutDone
+}
+
+// awaitCut returns once the log's fields show every Cut and Reset that pebble has applied.
+func (l *Log) awaitCut() {
+	l.mu.RLock()
+	done := l.cutDone
+	l.mu.RUnlock()
+	if done != nil {
+		<-done
+	}
 }
 
 // putInFiles writes the batch's records to packed files, or its large records to payload files. It removes packed
