@@ -165,10 +165,13 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id} }); err != nil {
 		return out, err
 	}
+	if err := v.host.Data.HighWater.Reset(v.ID()); err != nil { // after a crash, the distrust of InitStart prevents a creation
+		return out, fmt.Errorf("drop the marks of the volume's former log: %w", err)
+	}
 	if err := v.prepareImage(ctx, mode, from); err != nil {
 		return out, err
 	}
-	settings := v.newInitSettings()
+	settings := roster.InitSettings(uint64(v.host.Wall().UnixNano()))
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Init{ID: id, Settings: settings} }); err != nil {
 		if mode != client.InitKeep {
 			err = v.overwritten(err)
@@ -177,21 +180,6 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 	}
 	v.Checkpointer.Ask(1) // ask for a checkpoint now: a swapped image goes undetected until the first one
 	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.published.size.Load()}, nil
-}
-
-// newInitSettings returns settings that tell the volume's next content from any earlier one under the same uuid.
-func (v *Volume) newInitSettings() roster.Settings {
-	return roster.InitSettings(uint64(v.host.Wall().UnixNano()))
-}
-
-// firstSettings returns the settings with which this server would create the volume. If all members have lost their
-// journals and images, they create it again, empty and under its old uuid. That counts as an init, so that an image
-// which returns later is kept.
-func (v *Volume) firstSettings(stored *roster.Roster) roster.Settings {
-	if v.opt.Fresh || v.opt.UUID.IsZero() || !stored.IsZero() {
-		return v.opt.Template.Settings
-	}
-	return v.opt.Template.Settings.Apply(v.newInitSettings())
 }
 
 // PlanInit is the dry run of Init. It leaves the checks of a Loader to the caller.

@@ -105,6 +105,9 @@ func (v opener) openFiles(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	}
 	if v.isBareWitness(&start) {
 		v.witness = true
+		if v.hasForgottenVolume(&start) {
+			return v.renewWitness()
+		}
 		return start, nil
 	}
 	if detached := start; v.detached && v.closed == nil {
@@ -248,6 +251,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	case !known && existed && !v.host.Disks.LeadsTo(v.opt.Image, found.Path) && start.DistrustReason == "" && !v.opt.Staged:
 		// The found image is spared. Without the mismatch, the empty one would create the volume a second time.
 		start.ImageMismatch = fmt.Sprintf("disk %s has an image of the volume, which `blockrepl volume recover %s` brings back", found.Disk, v.Name())
+	case start.DistrustReason == "" && v.hasForgottenVolume(start):
+		start.ImageMismatch = forgottenText
 	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Staged:
 		start.ImageMismatch = unknownContentText(v.opt.Image)
 		v.scanning.Store(true)
@@ -269,6 +274,35 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	}
 	v.logr.Warn("image is not believed", "reason", cmp.Or(start.DistrustReason, start.ImageMismatch))
 	return nil
+}
+
+const forgottenText = "the volume has existed, but the journal knows nothing of it; " +
+	"if no other server has it, put the journal back, or see `blockrepl volume recover`"
+
+// hasForgottenVolume reports whether the journal lacks a volume that was created. The members must not create it again by
+// themselves, because clients would read zeroes in place of their data.
+func (v opener) hasForgottenVolume(start *saved.Start) bool {
+	if !start.Hard.State.Epoch.IsZero() || v.opt.UUID.IsZero() || v.opt.Staged {
+		return false
+	}
+	mark := v.host.Data.HighWater.Get(v.opt.UUID)
+	// A member that was down during the creation has forgotten nothing, and must keep its vote.
+	tookPart := v.opt.Servers[0] == v.host.ID || !mark.Following.IsZero()
+	return v.opt.Born && tookPart || mark.Durable.Seq > 1 // a creation that was undone has at most one record
+}
+
+// renewWitness returns the state of a witness that has forgotten the volume, and so its promises. A master admits it again
+// only under a new incarnation.
+func (v opener) renewWitness() (saved.Start, *failure) {
+	if err := v.host.RenewIncarnation(v.opt.UUID); err != nil {
+		return saved.Start{}, journalFailure(err)
+	}
+	start, _, err := v.load(nil)
+	if err != nil {
+		return saved.Start{}, journalFailure(err)
+	}
+	start.ImageMismatch = forgottenText
+	return start, nil
 }
 
 // rebuild points the image's path at a new, empty image on the disk rebuildOn, if that is set. It first marks the copy

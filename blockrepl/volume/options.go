@@ -55,7 +55,7 @@ type Options struct {
 	// "", a volume that the cluster places follows its writer.
 	Follow roster.Follow
 	Staged bool // the image was made from a staging image since the server started
-	Fresh  bool // a command has just given the volume to this server, which neither restarts nor rejoins it
+	Born   bool // the catalog says that the creation has committed
 }
 
 // NoHealing as Options.Placement.HealAfter turns healing off, where zero selects the default.
@@ -226,6 +226,7 @@ func (h *Host) OptionsOf(e *datadir.Entry) (Options, error) {
 		Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
 		OnDegraded: policy, Keep: e.Keep, Shared: e.Shared, Image: e.Path(h.DataDir), FromSection: e.FromSection,
 		Former: e.Former, Also: e.Also, Placement: e.Placement, Absent: e.Absent, Template: e.Template,
+		Born: e.State == datadir.EntryLiving,
 	}, err
 }
 

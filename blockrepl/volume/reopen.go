@@ -88,7 +88,6 @@ func (h *Host) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir
 func (v *Volume) successor() *Volume {
 	o := *v.Options()
 	o.Staged = false
-	o.Fresh = false
 	return bareVolume(v.host, o)
 }
 

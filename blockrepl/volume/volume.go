@@ -219,7 +219,7 @@ func (v *Volume) assemble(saved saved.Start) {
 		Create: wire.State{
 			Roster: roster.Roster{
 				Members: opt.members(),
-				Options: roster.Options{OnDegraded: opt.OnDegraded, Keep: opt.Keep, Settings: v.firstSettings(&saved.Hard.State.Roster)},
+				Options: roster.Options{OnDegraded: opt.OnDegraded, Keep: opt.Keep, Settings: opt.Template.Settings},
 				Healing: roster.Healing{Placement: opt.Placement},
 			},
 			Size: opt.Size, Shared: opt.Shared, Name: v.names.Load().first, UUID: cmp.Or(opt.UUID, NewID(h.Rand)),

@@ -66,7 +66,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if err := l.Keep(e); err != nil {
 		return err
 	}
-	if err := l.Server.StartVolume(&e, !again); err != nil {
+	if err := l.Server.StartVolume(&e); err != nil {
 		l.setYoung(e.UUID, false)
 		l.Server.End(e.UUID, func(volume.Life) { err = errors.Join(err, l.purge(&e)) }) // if End does not run, the next start cleans up
 		return err
@@ -248,7 +248,7 @@ func (l *Volumes) undoCreate(e *datadir.Entry) (gone bool, err error) {
 	if gone {
 		return true, err
 	}
-	return false, l.Server.StartVolume(e, false)
+	return false, l.Server.StartVolume(e)
 }
 
 // orphaned reports whether a creation can no longer commit, because it needs all initial members and one of them no

@@ -202,7 +202,7 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 			return errors.Join(err, l.Keep(removed)) // mark it removed again, so that the background job retries
 		}
 	}
-	if err = l.Server.StartVolume(e, false); err == nil {
+	if err = l.Server.StartVolume(e); err == nil {
 		l.Logger.Info("volume restored", "volume", e.Name, "uuid", e.UUID.String())
 	}
 	return err

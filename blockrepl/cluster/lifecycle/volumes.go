@@ -72,8 +72,8 @@ type Server interface {
 	TryImage(e *datadir.Entry, overwrite bool) error
 
 	// StartVolume starts a volume. After any error but ErrStopped the volume is still registered, and shows as
-	// failed. fresh is volume.Options.Fresh.
-	StartVolume(e *datadir.Entry, fresh bool) error
+	// failed.
+	StartVolume(e *datadir.Entry) error
 	// End stops a volume even if it is in use, and calls then before the server can shut down. It does
 	// nothing and returns false if the server is already stopping.
 	End(id record.VolumeID, then func(volume.Life)) bool

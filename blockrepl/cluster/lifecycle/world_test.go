@@ -352,7 +352,7 @@ func (r *run) CheckSpace(*datadir.Entry) error     { return nil }
 func (r *run) ImageOf(string) string               { return "" } // all have entries
 func (r *run) TryImage(*datadir.Entry, bool) error { return nil }
 
-func (r *run) StartVolume(e *datadir.Entry, _ bool) error {
+func (r *run) StartVolume(e *datadir.Entry) error {
 	return r.op(func() error {
 		r.set[e.UUID] = &fakeVolume{run: r, e: *e, clients: map[string]bool{}}
 		if path := e.Path("/data"); r.n.files[path] == "" {

@@ -80,12 +80,11 @@ func (s *Storage) HasPlace(o *volume.Options) error {
 }
 
 // StartVolume starts the volume of a catalog entry. If a staging image was prepared for it, that becomes its image.
-func (s *Storage) StartVolume(e *datadir.Entry, fresh bool) error {
+func (s *Storage) StartVolume(e *datadir.Entry) error {
 	o, err := s.host.OptionsOf(e)
 	if err != nil {
 		return err
 	}
-	o.Fresh = fresh
 	notTaken := s.takeStagingImage(&o) // on failure the volume still starts, without the image, so that its creation can be undone
 	v, err := s.host.Add(o)
 	if v == nil {

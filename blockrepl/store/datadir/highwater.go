@@ -75,6 +75,8 @@ type HighWaterMark struct {
 type HighWaterFile struct {
 	file File
 	log  *slog.Logger
+	// writing is a lock that Write holds. It guards slots and spare.
+	writing chan struct{}
 	// slots holds what Write has stored in each of the file's two slots, or nil if that is unknown. spare is the buffer
 	// for the next Write.
 	slots [2][]byte
@@ -96,6 +98,7 @@ type HighWaterFile struct {
 func openHighWater(o *Options) (*HighWaterFile, error) {
 	path := filepath.Join(o.Dir, "marks")
 	m := &HighWaterFile{log: o.Logger, byVol: map[record.VolumeID]HighWaterMark{}, used: map[record.VolumeID]uint64{}, wake: func() {}}
+	m.writing = make(chan struct{}, 1)
 	f, err := o.Files.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, m.create(o, path)
@@ -210,6 +213,17 @@ func (m *HighWaterFile) Drop(v record.VolumeID) {
 	m.dropLocked(v)
 }
 
+// Reset durably forgets the marks of a volume that begins anew under its uuid. Its epochs and record numbers start again, so
+// the new log would seem to have lost its end.
+func (m *HighWaterFile) Reset(v record.VolumeID) error {
+	if m.Get(v) == (HighWaterMark{}) {
+		return nil
+	}
+	m.Drop(SnapshotLogID(v))
+	m.Drop(v)
+	return m.Write()
+}
+
 func (m *HighWaterFile) putLocked(v record.VolumeID, k HighWaterMark) {
 	if _, had := m.byVol[v]; !had {
 		m.order = append(m.order, v)
@@ -248,9 +262,10 @@ func (m *HighWaterFile) Watch(wake func()) {
 	}
 }
 
-// Write stores the high-water marks if they have changed. Calls must not overlap, and the caller must retry after an
-// error.
+// Write stores the high-water marks if they have changed. The caller must retry after an error.
 func (m *HighWaterFile) Write() error {
+	m.writing <- struct{}{}
+	defer func() { <-m.writing }()
 	m.mu.Lock()
 	if !m.dirty && m.gen > 0 {
 		m.mu.Unlock()

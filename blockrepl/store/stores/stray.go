@@ -69,6 +69,11 @@ func (l *logState) hasOtherInit(stray *logState) bool {
 	return stray != nil && !stray.isEmpty() && l.hard.State.Settings.Get(roster.KeyInit) != stray.hard.State.Settings.Get(roster.KeyInit)
 }
 
+// hasLaterInit reports whether the operator has given up stray by the init that began l. The id of an init is its time.
+func (l *logState) hasLaterInit(stray *logState) bool {
+	return l.hard.State.Lineage()[0] > stray.hard.State.Lineage()[0]
+}
+
 func (l *logState) hasPeer(self record.ServerID) bool {
 	r := &l.hard.State
 	return slices.ContainsFunc(r.Members, func(m roster.Member) bool { return m.ID != self && r.HasInSync(m.ID) })
@@ -233,7 +238,7 @@ func (s *Set) Outdated(start *saved.Start) string {
 			continue
 		}
 		mayBeAbandoned := upgraded && (stray.isMarked() || !used.isTrusted() || used.hard.State.Compare(&stray.hard.State.Roster) > 0)
-		if stray.last > used.last && stray.hard.Life == used.hard.Life && !mayBeAbandoned {
+		if stray.last > used.last && stray.hard.Life == used.hard.Life && !mayBeAbandoned && !used.hasLaterInit(stray) {
 			return fmt.Sprintf("the data directory is older than the copy's log on disk %s, which `blockrepl volume recover` can use "+
 				"after a start with an empty data directory", st.Disk)
 		}

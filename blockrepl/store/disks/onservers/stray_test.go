@@ -208,11 +208,20 @@ func TestOnlyImageOutlastsAnInitInItsAbsence(t *testing.T) {
 	})
 }
 
-func TestImageOutlastsASecondCreationInItsAbsence(t *testing.T) {
-	overruleAbsentImage(t, func(h *host, disk disks.Config) {
-		h.Must(nil, os.RemoveAll(filepath.Join(h.data, "journal")))
-		h.startWith(disk)
-	})
+func TestVolumeOfAnImageIsNotCreatedAgainInItsAbsence(t *testing.T) {
+	for _, lost := range [][]string{{"journal"}, {"journal", "marks"}} {
+		overruleAbsentImage(t, func(h *host, disk disks.Config) {
+			for _, name := range lost {
+				h.Must(nil, os.RemoveAll(filepath.Join(h.data, name)))
+			}
+			h.startWith(disk)
+			st := h.status(0, "v")
+			if st.State != client.StateDiverged || !strings.Contains(st.Reason, "volume recover") || !strings.Contains(st.Next, "volume init") {
+				h.T.Fatalf("without %v the volume is %s: %s; next: %s", lost, st.State, st.Reason, st.Next)
+			}
+			h.Must(h.Operator(0).Init(h.T.Context(), "v", client.InitRequest{Content: client.InitZero}))
+		})
+	}
 }
 
 // overruleAbsentImage calls overrule on a stopped server whose image is away. It checks that the image is kept when it returns.
@@ -230,9 +239,6 @@ func overruleAbsentImage(t *testing.T, overrule func(*host, disks.Config)) {
 		h.Must(nil, errors.Join(os.Remove(h.handle), os.WriteFile(h.handle, make([]byte, 1<<20), 0o600)))
 		overrule(h, disk)
 		h.serves()
-		for range 8 { // a log that is shorter than the former one would be distrusted at the next start
-			h.write(0, "v", "anew")
-		}
 		h.Stop(0, true)
 		move(away, dir)
 		h.startWith(disk)
