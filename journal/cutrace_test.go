@@ -14,15 +14,19 @@ func TestReaderTakesNoConcurrentCutForDamage(t *testing.T) {
 	const recordBytes = 8 << 10
 	kept := chain(vol1, record.Pos{}, 3, 100)
 	others := chain(vol1, kept[0].Pos(), 2*BatchBytes/recordBytes, recordBytes)
-	for range 3 {
+	for name, read := range map[string]func(*Log) (any, error){
+		"Get":      func(l *Log) (any, error) { return l.Get(2) },
+		"Header":   func(l *Log) (any, error) { return l.Header(2) },
+		"Position": func(l *Log) (any, error) { return l.Position(2) },
+		"Read":     func(l *Log) (any, error) { return l.Read(2, 2, 1, func(*record.Record) error { return nil }) },
+	} {
 		l := mustLog(t, mustOpen(t, options(t, vfs.NewMem())), vol1)
 		mustWrite(t, l, Batch{Records: kept})
 		written := make(chan error, 1)
 		go func() { written <- await(l.Write(Batch{Cut: &Cut{After: kept[0].Pos()}, Records: others})) }()
 		for len(written) == 0 && !t.Failed() {
-			_, err := l.Read(2, 2, 1, func(r *record.Record) error { r.Free(); return nil })
-			if err != nil && !errors.Is(err, ErrNotYet) {
-				t.Errorf("a read beside the cut: %v", err)
+			if _, err := read(l); err != nil && !errors.Is(err, ErrNotYet) {
+				t.Errorf("%s beside the cut: %v", name, err)
 			}
 		}
 		noError(t, <-written)

@@ -11,9 +11,10 @@ func (l *Log) Header(seq record.Seq) (record.Header, error) {
 	if err := l.within(seq); err != nil {
 		return record.Header{}, err
 	}
+	segment := l.segmentOf(seq)
 	at, err := l.place(seq)
 	if err != nil {
-		return record.Header{}, l.orTrimmed(seq, err)
+		return record.Header{}, l.orCut(segment, seq, l.orTrimmed(seq, err))
 	}
 	return at.Header, nil
 }

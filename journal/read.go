@@ -16,9 +16,10 @@ func (l *Log) Get(seq record.Seq) (*record.Record, error) {
 	if err := l.within(seq); err != nil {
 		return nil, err
 	}
+	segment := l.segmentOf(seq)
 	r, _, err := l.get(seq)
 	if err != nil {
-		return nil, l.orTrimmed(seq, err)
+		return nil, l.orCut(segment, seq, l.orTrimmed(seq, err))
 	}
 	return r, nil
 }
@@ -34,9 +35,10 @@ func (l *Log) Position(seq record.Seq) (record.Pos, error) {
 	if err != nil {
 		return record.Pos{}, err
 	}
+	segment := l.segmentOf(seq)
 	pos, _, err := l.positionOrNext(seq)
 	if err != nil {
-		return record.Pos{}, l.orTrimmed(seq, err)
+		return record.Pos{}, l.orCut(segment, seq, l.orTrimmed(seq, err))
 	}
 	return pos, nil
 }
