@@ -49,6 +49,7 @@ func (s *Server) openCatalog() error {
 				damaged[e.UUID] = err
 				continue
 			}
+			o.MarksLost = s.host.Data.HighWater.IsNew()
 			living = append(living, o)
 		}
 	}

@@ -287,7 +287,7 @@ func (v opener) hasForgottenVolume(start *saved.Start) bool {
 	}
 	mark := v.host.Data.HighWater.Get(v.opt.UUID)
 	// A member that was down during the creation has forgotten nothing, and must keep its vote.
-	tookPart := v.opt.Servers[0] == v.host.ID || !mark.Following.IsZero()
+	tookPart := v.opt.Servers[0] == v.host.ID || !mark.Following.IsZero() || v.witness && v.opt.MarksLost
 	return v.opt.Born && tookPart || mark.Durable.Seq > 1 // a creation that was undone has at most one record
 }
 

@@ -56,6 +56,8 @@ type Options struct {
 	Follow roster.Follow
 	Staged bool // the image was made from a staging image since the server started
 	Born   bool // the catalog says that the creation has committed
+	// MarksLost is set if the catalog's entry is older than the marks file, so that a missing mark proves nothing.
+	MarksLost bool
 }
 
 // NoHealing as Options.Placement.HealAfter turns healing off, where zero selects the default.

@@ -75,6 +75,7 @@ type HighWaterMark struct {
 type HighWaterFile struct {
 	file File
 	log  *slog.Logger
+	kept bool // the file had a valid slot when it was opened
 	// writing is a lock that Write holds. It guards slots and spare.
 	writing chan struct{}
 	// slots holds what Write has stored in each of the file's two slots, or nil if that is unknown. spare is the buffer
@@ -124,7 +125,8 @@ func openHighWater(o *Options) (*HighWaterFile, error) {
 		}
 	}
 	m.order = sortedVolumes(m.byVol)
-	if valid == 0 {
+	m.kept = valid > 0
+	if !m.kept {
 		// Missing high-water marks are no reason to reject the journal, because the peers also remember how far this
 		// server was. But a single crash cannot damage both slots, so warn.
 		o.Logger.Warn("the marks file (which remembers how far each journal had come) is damaged; only the other servers can now tell whether this server has lost records", "file", path)
@@ -148,6 +150,9 @@ func (m *HighWaterFile) create(o *Options, path string) error {
 	}
 	return nil
 }
+
+// IsNew reports whether the file was missing or damaged at this start.
+func (m *HighWaterFile) IsNew() bool { return !m.kept }
 
 // Get returns a volume's high-water mark, or the zero value.
 func (m *HighWaterFile) Get(v record.VolumeID) HighWaterMark {

@@ -54,6 +54,29 @@ func TestForgottenVolumeComesBackFromThePeers(t *testing.T) {
 	})
 }
 
+func TestWitnessWithoutJournalAndMarksVotesAgain(t *testing.T) {
+	withWitness(t, func(l *lab) {
+		l.Kill(2)
+		for _, name := range []string{"journal", "marks"} {
+			l.Must(nil, os.RemoveAll(filepath.Join(l.Options(2).DataDir, name)))
+		}
+		l.Kill(0)
+		l.Kill(1)
+		l.Start(2) // no master admits it before its next start
+		l.Kill(2)
+		l.Start(0, 1, 2)
+		l.healthy("v")
+		time.Sleep(10 * time.Second) // past the roster that gives the vote back
+		l.Kill(0)
+		l.await("b continues without a", func() bool {
+			st := l.status(1, "v")
+			return st.State == client.StateDegraded && len(st.InSync) == 1
+		})
+		l.reads(1, "v", "first")
+		l.write(1, "v", "later")
+	})
+}
+
 func TestForgottenVolumeWaitsForAnInit(t *testing.T) {
 	withWitness(t, func(l *lab) {
 		l.restartEmpty(0, 1, 2)
