@@ -8,16 +8,27 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// importNoise creates a volume that begins with 16 KiB of data that do not compress.
-func (f *fleet) importNoise(name string) {
-	data, r := make([]byte, 1<<20), generator(f.seed, name)
-	for i := range 16 << 10 {
+// createWithNoise creates a volume that begins with 16 KiB of data that do not compress.
+func (f *fleet) createWithNoise(name string) {
+	const size = 16 << 10
+	f.mustRun("a", "volume create "+name+" 1MiB --servers a,b,c")
+	conn, err := f.host("a").process().srv.Volume(name).Connect(f.ctx, volume.ClientInfo{Identity: "writer"})
+	if err != nil {
+		f.fatalf("connect to %s: %v", name, err)
+	}
+	defer conn.Close()
+	defer conn.Leave()
+	data, r := conn.Alloc(size), generator(f.seed, name)
+	for i := range data {
 		data[i] = byte(r.Uint32())
 	}
-	if a := f.host("a").pipe(f.ctx, data, "volume import - "+name+" --size 1MiB --format raw --copies 3"); a.status != term.ExitOK {
-		f.fatalf("import %s: %s", name, a.stderr)
+	done := make(chan error, 1)
+	conn.Submit(f.ctx, &volume.Write{Kind: volume.OpWrite, Len: size, Data: data, Done: func(err error) { done <- err }})
+	if err := <-done; err != nil {
+		f.fatalf("write to %s: %v", name, err)
 	}
 }
 
@@ -31,7 +42,7 @@ func TestArchivePauseOutlastsACrashAndSparesOtherProjects(t *testing.T) {
 	inShop(t, seedOf(), func(f *fleet) {
 		f.mustRun("a", "project create ci --volumes ci-*")
 		f.mustRun("a", "project create blog --volumes blog-*")
-		f.importNoise("ci-db")
+		f.createWithNoise("ci-db")
 		f.wantBackupWait("ci-db", "10m", term.ExitOK)
 		f.mustRun("a", "project set ci --max-archived 4KiB")
 		time.Sleep(150 * time.Second) // the count lags by two minutes
@@ -39,7 +50,7 @@ func TestArchivePauseOutlastsACrashAndSparesOtherProjects(t *testing.T) {
 		f.crashAll("b")
 		f.bootAll()
 		f.awaitMembers("ci-db", "a b c")
-		f.importNoise("blog-db")
+		f.createWithNoise("blog-db")
 		f.wantBackupWait("blog-db", "10m", term.ExitOK)
 		f.wantBackupWait("ci-db", "1m", term.ExitUnhealthy)
 		if !slices.ContainsFunc(f.poll("a").ClusterVolumes, func(v client.ClusterVolume) bool {
