@@ -106,7 +106,7 @@ func (v opener) openFiles(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	if v.isBareWitness(&start) {
 		v.witness = true
 		if v.hasForgottenVolume(&start) {
-			return v.renewWitness()
+			start.DistrustReason = forgottenText // it has forgotten its promises too, and so gets a new incarnation
 		}
 		return start, nil
 	}
@@ -289,20 +289,6 @@ func (v opener) hasForgottenVolume(start *saved.Start) bool {
 	// A member that was down during the creation has forgotten nothing, and must keep its vote.
 	tookPart := v.opt.Servers[0] == v.host.ID || !mark.Following.IsZero() || v.witness && v.opt.MarksLost
 	return v.opt.Born && tookPart || mark.Durable.Seq > 1 // a creation that was undone has at most one record
-}
-
-// renewWitness returns the state of a witness that has forgotten the volume, and so its promises. A master admits it again
-// only under a new incarnation.
-func (v opener) renewWitness() (saved.Start, *failure) {
-	if err := v.host.RenewIncarnation(v.opt.UUID); err != nil {
-		return saved.Start{}, journalFailure(err)
-	}
-	start, _, err := v.load(nil)
-	if err != nil {
-		return saved.Start{}, journalFailure(err)
-	}
-	start.ImageMismatch = forgottenText
-	return start, nil
 }
 
 // rebuild points the image's path at a new, empty image on the disk rebuildOn, if that is set. It first marks the copy

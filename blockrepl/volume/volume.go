@@ -215,7 +215,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Image.Bytes = now.Image.Bytes
 	cfg := replica.Config{
 		Self: h.ID, Incarnation: h.Data.Identity.Incarnation, PeerTimeout: h.PeerTimeout,
-		First: opt.Servers[0], Absent: opt.Absent, Staged: opt.Staged, OpBase: h.Rand() >> 16, Linger: applyLinger, QuiesceAfter: quiesceTimeouts * h.PeerTimeout, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,
+		First: opt.Servers[0], Absent: opt.Absent, Born: opt.Born, Staged: opt.Staged, OpBase: h.Rand() >> 16, Linger: applyLinger, QuiesceAfter: quiesceTimeouts * h.PeerTimeout, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,
 		Create: wire.State{
 			Roster: roster.Roster{
 				Members: opt.members(),

@@ -243,7 +243,7 @@ func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 }
 
 // refusal returns the reason to refuse a candidate's request for a promise, or the zero Reason. Only the first two
-// cases matter for safety. The others avoid fencing a master for a candidate that cannot win.
+// cases and Config.Born matter for safety. The others avoid fencing a master for a candidate that cannot win.
 func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
 	st := &r.hard.State
 	creates := q.State.Epoch.IsZero()
@@ -257,7 +257,7 @@ func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
 		return health.Reason{Why: health.WhyConfigs, Cause: &differs}
 	case r.blank() && creates && r.distrustReason != "":
 		return health.Fact(health.WhyImageNotBlank, r.distrustReason)
-	case !r.blank() && creates:
+	case creates && (!r.blank() || r.cfg.Born):
 		return health.Fact(health.WhyExistsIn, r.cfg.Self, st.Epoch)
 	case !r.blank() && q.State.UUID != st.UUID:
 		return health.Fact(health.WhyOtherHere, r.cfg.Self, st.UUID, q.State.UUID)

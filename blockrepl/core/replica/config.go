@@ -26,6 +26,9 @@ type Config struct {
 	// Only the process that was asked to create a volume with a fresh UUID may list any. After a restart the list must
 	// be empty, because those members may by then hold all that is left of the volume.
 	Absent []roster.Server
+	// Born is set if the volume is known to have been created. Even a blank server then takes part in no creation, other
+	// than by Init, because clients would read zeroes in place of their data. It still votes and joins.
+	Born bool
 	// Staged is set if the image already holds the content that a clone or restored volume (wire.Prefilled) has before
 	// its first record.
 	Staged bool

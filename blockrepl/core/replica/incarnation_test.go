@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
@@ -31,5 +33,35 @@ func TestNewIncarnationIsAnnouncedOnlyWhenDurable(t *testing.T) {
 	}
 	if got := a.r.peer(b.id).server(); got == old {
 		t.Errorf("a still takes b for %v", got)
+	}
+}
+
+func TestBlankWitnessIsAdmittedUnderANewIncarnation(t *testing.T) {
+	for name, evidence := range map[string]func(*node){
+		"the peers remember it":        func(*node) {},
+		"its marks remember it":        func(w *node) { w.forgot = "the volume has existed" },
+		"0.5.0 has saved its distrust": func(w *node) { w.hard.DistrustReason = "a remembers more" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, 3, roster.Majority)
+			for _, n := range c.nodes {
+				n.cfg.Create.Members[2].Role = roster.Witness
+			}
+			a, w := c.node("a"), c.node("c")
+			w.cfg.Imageless = true
+			c.start("a", "b", "c")
+			c.pass(5 * time.Second)
+			old := w.r.me()
+			c.kill("c")
+			w.hard = saved.Hard{}
+			w.memory = nil
+			evidence(w)
+			c.start("c")
+			c.pass(10 * time.Second)
+			w.want(health.Healthy)
+			if m, _ := a.hard.State.Member(w.id); !m.Votes || m.Server == old || m.Incarnation != w.hard.Incarnation(w.cfg.Incarnation) {
+				t.Errorf("the roster has %+v, want a vote for the saved successor of %v", m, old)
+			}
+		})
 	}
 }

@@ -15,7 +15,7 @@ import (
 // Config.Absent. They are fixed before the first promise, so a creation that one of them has abandoned can never
 // commit.
 func (r *Replica) mayCreate() {
-	if !r.blank() || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.distrustReason != "" ||
+	if !r.blank() || r.cfg.Born || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.distrustReason != "" ||
 		!r.hard.Promised.IsZero() && r.hard.Promised.Server != r.cfg.Self || r.lacksContent(r.cfg.Create.UUID) {
 		return
 	}

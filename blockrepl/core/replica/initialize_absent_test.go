@@ -59,3 +59,15 @@ func TestStatusCountsTheVotesAsTheTakeoverDoes(t *testing.T) {
 	c.run()
 	wantVotes(2)
 }
+
+func TestOneMemberThatKnowsOfTheCreationPreventsAnother(t *testing.T) {
+	for _, id := range []string{"a", "c"} {
+		c := newCluster(t, 3, roster.Majority)
+		c.node(id).cfg.Born = true
+		c.start("a", "b", "c")
+		c.pass(10 * time.Second)
+		if !c.node("a").r.blank() {
+			t.Errorf("the volume was created again, although %s knows that it has existed", id)
+		}
+	}
+}

@@ -53,9 +53,10 @@ func (r *Replica) sendStatusToAll() {
 }
 
 // newIncarnation gives this server a new identity in the volume, so that every roster treats it as a different server.
-// That is needed because it no longer knows its own promises and acknowledgements (rule R9).
+// That is needed because it no longer knows its own promises and acknowledgements (rule R9). A blank copy is exempt:
+// its resync ends the distrust. A witness gets no resync, and is admitted again only under a new identity.
 func (r *Replica) newIncarnation() {
-	if !r.blank() {
+	if !r.blank() || r.cfg.Imageless {
 		r.hard.Life = r.newID()
 	}
 }

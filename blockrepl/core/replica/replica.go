@@ -198,6 +198,10 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 	if r.distrustReason == "" {
 		r.distrustReason = cfg.Say(r.hard.Lost(cfg.Self, was.Last.Seq))
 	}
+	if cfg.Imageless && r.blank() && r.hard.Life == 0 && r.hard.DistrustReason != "" {
+		// Releases up to 0.5.0 saved this distrust without a new incarnation, so treat it as new.
+		r.distrustReason, r.hard.DistrustReason = r.hard.DistrustReason, ""
+	}
 	if r.distrustReason != "" && r.hard.DistrustReason == "" {
 		r.newIncarnation()
 	}
