@@ -17,6 +17,8 @@ type move struct {
 	to     *gateway // nil if the holder stays
 	reason string
 	failed bool // the reason counts against the holder
+	// handover is set if the operator has chosen the gateway.
+	handover Handover
 }
 
 // wish is the operator's command to move the share. It ends with the tenure that has the token.
@@ -97,6 +99,7 @@ func (m *Master) reviewTaker() {
 func (m *Master) appoint(g *gateway) {
 	m.taker = g
 	m.orderedAt = m.now
+	m.appointed = true
 	m.move = move{}
 }
 
@@ -119,6 +122,15 @@ func (m *Master) chooseTaker() {
 		m.appoint(m.move.to)
 		return
 	}
+	if name := m.inheritedTarget(); name != "" {
+		switch g := m.named(name); {
+		case g == nil && m.gathers():
+			return
+		case g != nil && m.isReady(g):
+			m.appoint(g)
+			return
+		}
+	}
 	suits := anyGateway
 	if m.gathers() { // a better gateway may be about to report, so only a planned move goes ahead
 		writer := m.writer()
@@ -130,6 +142,16 @@ func (m *Master) chooseTaker() {
 	}
 }
 
+// inheritedTarget returns the gateway for which the last holder has yielded, or "" (rule G19). It counts only for a
+// master's first choice, so that a target that fails cannot keep the others from their turn.
+func (m *Master) inheritedTarget() string {
+	i := slices.IndexFunc(m.gateways, func(g *gateway) bool { return m.volume.IsHeldBy(g.Gateway, g.Handover.Token) })
+	if i < 0 || m.appointed {
+		return ""
+	}
+	return m.gateways[i].Handover.To
+}
+
 // planMove returns the move that the holder must yield for, or the zero move (rule G12).
 func (m *Master) planMove() move {
 	h := m.holder
@@ -138,7 +160,7 @@ func (m *Master) planMove() move {
 	case m.taker != nil:
 		return move{}
 	case m.wish.token == h.Token && m.isReady(m.wish.to):
-		return move{to: m.wish.to, reason: "the operator moves the share"}
+		return move{to: m.wish.to, reason: "the operator moves the share", handover: Handover{Token: h.Token, To: m.wish.to.Gateway}}
 	case witness != nil:
 		return move{to: witness, reason: fmt.Sprintf("gateway %s does not reach the share's network as gateway %s does", h.Gateway, witness.Gateway), failed: true}
 	}

@@ -62,6 +62,8 @@ type Gateway struct {
 	handsOver         bool // the gateway stops, and the master may not know it yet or has not replaced it yet
 	heldAtStop        bool
 
+	handover Handover // outlasts the tenure that it ends
+
 	failures int
 	failedAt time.Duration
 	failure  string
@@ -411,6 +413,7 @@ func (g *Gateway) Report(now time.Duration, number uint64) (Report, bool) {
 		r.Connections = c.list
 		r.Connected = c.connected
 	}
+	r.Handover = g.handover
 	r.KeepsLeases = g.keepsLeases
 	r.Expired = slices.Clone(g.expired)
 	if g.watch.lasts() {
@@ -451,6 +454,7 @@ func (g *Gateway) Obey(now time.Duration, number uint64, sentAt time.Duration, o
 	case order.Action == Yield && order.Failed:
 		g.fail(now, order.Reason)
 	case order.Action == Yield:
+		g.handover = order.Handover
 		g.giveUp(now, order.Reason)
 	}
 }

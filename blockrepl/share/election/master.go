@@ -48,6 +48,7 @@ type Master struct {
 	holder    *gateway // it has the newest tenure, and reports; nil if none does
 	taker     *gateway // it has the order to take the volume, or is nil
 	orderedAt time.Duration
+	appointed bool // this master has had a taker
 	move      move
 	wish      wish
 	// doubts is set while the holder is missing, late or misses the clients, which began at doubtsSince.
@@ -264,6 +265,7 @@ func (m *Master) Order(name string) Order {
 	case Yield:
 		order.Reason = m.move.reason
 		order.Failed = m.move.failed
+		order.Handover = m.move.handover
 	case Drop:
 		order.Reason = fmt.Sprintf("client %q has taken the volume", m.volume.Writer)
 	}

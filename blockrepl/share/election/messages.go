@@ -100,6 +100,13 @@ const (
 	ReachesClients  Reach = 2
 )
 
+// Handover is the operator's move of a share. The gateway that yields for it repeats it in its reports, so that the next
+// master learns of it (rule G19). Gateways and servers of 0.5.0 leave it out.
+type Handover struct {
+	Token uint64 `json:"token"` // of the tenure that ends; any later tenure voids the handover
+	To    string `json:"to"`
+}
+
 // Report is what a gateway says about one share.
 type Report struct {
 	VolumeID string `json:"volume_id"`
@@ -110,6 +117,8 @@ type Report struct {
 	// Confirmed is set once a master has allowed the gateway to answer in this tenure, or in its last one if it has none.
 	Confirmed bool `json:"confirmed,omitempty"`
 	Answering bool `json:"answering,omitempty"` // the gateway may have the share's address
+
+	Handover Handover `json:"handover,omitzero"` // of the last Yield that the gateway has obeyed
 
 	Obstacle string `json:"obstacle,omitempty"` // why the host cannot serve the share
 	// Failures counts the gateway's recent failures with this share, and Failure describes the last one.
@@ -165,6 +174,8 @@ type Order struct {
 	Peers []netip.Addr `json:"peers,omitempty"`
 	// Connections is the holder's list, if the gateway does not know it yet.
 	Connections []Connection `json:"connections,omitempty"`
+	// Handover is set in a Yield on the operator's command.
+	Handover Handover `json:"handover,omitzero"`
 }
 
 // The routes of a server's admin API that only gateways use.

@@ -155,6 +155,47 @@ func TestWorkingShareStays(t *testing.T) {
 	}
 }
 
+// beginMove returns once host a, which serves the share, has obeyed the order to yield.
+func (w *world) beginMove(to string) {
+	w.t.Helper()
+	if err := w.move(to); err != nil {
+		w.failf("the move is refused: %v", err)
+	}
+	for end := w.now + time.Second; w.hosts[0].process.phase != Releasing; w.run(tick) {
+		if w.now > end {
+			w.failf("a does not yield")
+		}
+	}
+}
+
+// Bug: a master that began after the holder had yielded knew no target, and gave the share to its own host's gateway.
+func TestMoveSurvivesAChangeOfMaster(t *testing.T) {
+	for _, shared := range []bool{false, true} {
+		for seed := range uint64(20) {
+			w := newWorld(t, seed, 3)
+			w.shared = shared
+			w.run(15 * time.Second)
+			w.measure()
+			w.beginMove("c")
+			w.run(time.Duration(seed) * 4 * tick) // into the release, the takeover or the export
+			w.lead(w.hosts[seed%2])
+			w.run(unplannedMax)
+			if _, takes := w.measure(); takes != 1 || w.server() != w.hosts[2] {
+				w.failf("shared %t: %d takeovers, want only that of c", shared, takes)
+			}
+		}
+	}
+}
+
+func TestNewMasterGivesUpAMoveWhoseTargetHasDied(t *testing.T) {
+	w := served(t, 1, 3)
+	w.beginMove("c")
+	w.hosts[2].powerOff()
+	w.lead(w.hosts[1])
+	w.run(unplannedMax)
+	w.wantStatus(client.ShareServed, "")
+}
+
 func TestMoveFallsBackIfItsTargetFails(t *testing.T) {
 	for name, spoil := range map[string]func(c *host){
 		"takeover fails": func(c *host) { c.takeFails = true },
