@@ -101,10 +101,21 @@ func (s *Service) serveStatus(_ context.Context, ids []record.VolumeID) (list []
 func (s *Service) Move(ctx context.Context, id record.VolumeID, to string, dryRun bool) (client.ShareStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, moveWait)
 	defer cancel()
+	q := moveRequest{id, to, dryRun}
+	var origin string
+	if to == "" && !dryRun {
+		// The request may be repeated after it has taken effect. Without a target it would then move the share again.
+		choice, err := s.beginMove(ctx, moveRequest{Volume: id, DryRun: true})
+		if err != nil {
+			return choice.Before, err
+		}
+		q.To = choice.To
+		origin = choice.Before.Gateway
+	}
 	for {
-		plan, err := s.beginMove(ctx, moveRequest{id, to, dryRun})
+		plan, err := s.beginMove(ctx, q)
 		before := plan.Before
-		if err != nil || plan.To == before.Gateway {
+		if err != nil || plan.To == before.Gateway && (dryRun || before.State == client.ShareServed) {
 			return before, err
 		}
 		if dryRun {
@@ -114,7 +125,7 @@ func (s *Service) Move(ctx context.Context, id record.VolumeID, to string, dryRu
 		switch {
 		case status.State != client.ShareServed:
 			return status, fmt.Errorf("%w: the share has begun to move, and is not served yet: %s; see `blockrepl share show %s`", replica.ErrUnknown, status.Reason, status.Volume)
-		case status.Gateway == plan.To, to == "" && status.Gateway != before.Gateway:
+		case status.Gateway == plan.To, to == "" && status.Gateway != origin:
 			return status, nil
 		case status.Gateway != before.Gateway || !status.Since.Equal(before.Since):
 			return status, fmt.Errorf("%w: gateway %s has not taken the share (%s), so gateway %s serves it", replica.ErrIncomplete,
