@@ -8,10 +8,10 @@ const headersAhead = 4096
 
 // Header returns a record's header, even if its payload is damaged. Errors are as for Get.
 func (l *Log) Header(seq record.Seq) (record.Header, error) {
-	if err := l.within(seq); err != nil {
+	segment, err := l.segmentWithin(seq)
+	if err != nil {
 		return record.Header{}, err
 	}
-	segment := l.segmentOf(seq)
 	at, err := l.place(seq)
 	if err != nil {
 		return record.Header{}, l.orCut(segment, seq, l.orTrimmed(seq, err))

@@ -225,7 +225,10 @@ func (l *Log) Outlines(from, to record.Seq, fn func(Outline) error) error {
 		from = last + 1
 	}
 	for from <= to {
-		segment := l.segmentOf(from)
+		segment, err := l.segmentWithin(from)
+		if err != nil {
+			return err
+		}
 		f := l.packOf(segment, from)
 		if f == nil {
 			return l.orCut(segment, from, l.orTrimmed(from, &CorruptError{l.v, from, ErrMissing}))

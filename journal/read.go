@@ -13,10 +13,10 @@ import (
 // Get returns one verified record, which the caller owns. It returns ErrTrimmed below First, ErrNotYet above
 // Last, and a *CorruptError if the record is damaged or missing.
 func (l *Log) Get(seq record.Seq) (*record.Record, error) {
-	if err := l.within(seq); err != nil {
+	segment, err := l.segmentWithin(seq)
+	if err != nil {
 		return nil, err
 	}
-	segment := l.segmentOf(seq)
 	r, _, err := l.get(seq)
 	if err != nil {
 		return nil, l.orCut(segment, seq, l.orTrimmed(seq, err))
@@ -28,14 +28,13 @@ func (l *Log) Get(seq record.Seq) (*record.Record, error) {
 // successor's, so a damaged payload does not matter. It returns ErrTrimmed below First-1, ErrNotYet above
 // Last, and a *CorruptError if neither header is readable.
 func (l *Log) Position(seq record.Seq) (record.Pos, error) {
-	err := l.within(seq)
-	if errors.Is(err, ErrTrimmed) && seq == l.Begin().Seq {
-		err = nil
+	segment, err := l.segmentWithin(seq)
+	if begin := l.Begin(); errors.Is(err, ErrTrimmed) && seq == begin.Seq {
+		return begin, nil
 	}
 	if err != nil {
 		return record.Pos{}, err
 	}
-	segment := l.segmentOf(seq)
 	pos, _, err := l.positionOrNext(seq)
 	if err != nil {
 		return record.Pos{}, l.orCut(segment, seq, l.orTrimmed(seq, err))
@@ -73,20 +72,27 @@ func (l *Log) Read(from, to record.Seq, maxBytes int, fn func(*record.Record) er
 
 // within returns an error unless seq is in First..Last.
 func (l *Log) within(seq record.Seq) error {
+	_, err := l.segmentWithin(seq)
+	return err
+}
+
+// segmentWithin is like within, and also returns the record's segment. It looks at both under one lock, because orCut
+// would not notice a cut between the two.
+func (l *Log) segmentWithin(seq record.Seq) (uint32, error) {
 	if err := l.j.usable(); err != nil {
-		return err
+		return 0, err
 	}
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	switch {
 	case seq <= l.state.begin.Seq:
-		return fmt.Errorf("read record %d of volume %s, the first kept is %d: %w", seq, l.v, l.state.begin.Seq+1, ErrTrimmed)
+		return 0, fmt.Errorf("read record %d of volume %s, the first kept is %d: %w", seq, l.v, l.state.begin.Seq+1, ErrTrimmed)
 	case l.bad != nil:
-		return l.bad
+		return 0, l.bad
 	case seq > l.last.Seq:
-		return fmt.Errorf("read record %d of volume %s, the last is %d: %w", seq, l.v, l.last.Seq, ErrNotYet)
+		return 0, fmt.Errorf("read record %d of volume %s, the last is %d: %w", seq, l.v, l.last.Seq, ErrNotYet)
 	}
-	return nil
+	return l.state.segmentOf(seq), nil
 }
 
 // gone reports whether a read error could result from a concurrent deletion of the record, or from reuse of its payload
