@@ -24,7 +24,7 @@ import (
 // Goes to: the loop (Applied) and the checkpointer. One goroutine per volume.
 
 // Limits of one batch to the image, in records and in bytes, both encoded and plain. They keep Applied
-// frequent and the scratch memory within the CPU cache. A larger record forms a batch of its own.
+// frequent and the scratch memory within the CPU cache. A larger record forms a batch of its own. See also batchBytes.
 const (
 	RecordsMax = 512
 	BytesMax   = 1 << 20
@@ -67,6 +67,10 @@ type Applier struct {
 	found  []*record.Record // those records of the current batch whose numbers are in missed
 
 	ahead record.Seq // removeSnapshotsEarly has searched the records through this number
+
+	// savingLarge is set if the last batch began with a large write whose old contents were saved. A failed batch leaves
+	// it unchanged, because the retry must include all changes that may be half applied.
+	savingLarge bool
 
 	erasure  erasure
 	prefetch prefetcher
@@ -274,7 +278,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	}
 	defer a.releaseLoans()
 	all := recs
-	recs = recs[:fits(recs, BytesMax)]
+	recs = recs[:fits(recs, a.batchBytes())]
 	// A resize is applied in a batch of its own, because a batch that runs out of space is retried from its start. So
 	// is a snapshot record, because the image must be exactly at its number.
 	if i := slices.IndexFunc(recs, func(rec *record.Record) bool { return rec.Kind == record.KindResize || writers.CommandOf(rec) != nil }); i >= 0 {
@@ -315,9 +319,11 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 		a.changes = append(a.changes, c)
 		bytes += checkpointCost(a.log(), rec, len(c.Data))
 	}
+	savingLarge := a.willSaveLarge(recs[0])
 	if err := a.change(recs[0].Seq); err != nil {
 		return 0, 0, err
 	}
+	a.savingLarge = savingLarge
 	a.free(all, own)
 	clear(all)
 	a.recs = all
@@ -329,11 +335,11 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 
 // read returns records from the ring or, failing that, the journal. In the second case own is true.
 func (a *Applier) read(from, to record.Seq) (recs []*record.Record, own bool, err error) {
-	recs = a.ring.Get(a.recs[:0], from, to, RecordsMax, BytesMax)
+	recs = a.ring.Get(a.recs[:0], from, to, RecordsMax, a.batchBytes())
 	if len(recs) > 0 {
 		return recs, false, nil
 	}
-	recs, err = ReadLog(a.log(), a.recs[:0], from, to, RecordsMax, BytesMax)
+	recs, err = ReadLog(a.log(), a.recs[:0], from, to, RecordsMax, a.batchBytes())
 	return recs, true, err
 }
 

@@ -14,6 +14,27 @@ import (
 // Comes from: the applier. Does: passes on each snapshot, and each change before it reaches the image. Goes
 // to: package snapshot, which makes the old contents durable before it returns.
 
+const (
+	// largeWrite is the length from which a batch of BytesMax has too few writes to share the syncs of their old contents.
+	largeWrite = 128 << 10
+	// savingBytesMax replaces BytesMax for such writes. It is what package snapshot saves with one sync, plus the headers.
+	savingBytesMax = 4<<20 + RecordsMax*record.HeaderSize
+)
+
+// batchBytes returns the limit of the next batch, in bytes.
+func (a *Applier) batchBytes() int64 {
+	if a.savingLarge {
+		return savingBytesMax
+	}
+	return BytesMax
+}
+
+// willSaveLarge reports whether rec is a large write whose old contents must be saved. A compressed write does not count,
+// because a longer batch of them would outgrow the scratch memory.
+func (a *Applier) willSaveLarge(rec *record.Record) bool {
+	return a.snapshotStore != nil && rec.Codec == record.CodecNone && rec.Stored >= largeWrite && a.snapshotStore.WillSave(rec.Extent())
+}
+
 // keep saves the old contents that a.changes will overwrite. from is the first record of the batch.
 func (a *Applier) keep(from record.Seq) *failure {
 	if a.snapshotStore == nil || len(a.changes) == 0 {
