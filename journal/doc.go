@@ -109,6 +109,7 @@
 // with keys before its packed ones, but none after them. A trim removes whole files and punches a hole over the start
 // of the next. The first packed record raises the format to "blockrepl journal 4", and Close lowers the format again
 // if no packed files are left. A copied log may have placeholders for damaged records (copydamage.go).
+// A payload that begins at a block boundary may be a reflink (packreflink.go).
 //
 // # Trim
 //

@@ -3,6 +3,7 @@ package journal
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -69,14 +70,14 @@ func (s *step) cutPacks(seq record.Seq) error {
 }
 
 // pack stores the records in packed files, durably. After an error the files are as before.
-func (s *step) pack(recs []*record.Record) error {
+func (s *step) pack(recs []*record.Record, reflinkFrom *os.File) error {
 	c := s.changePacks()
 	p := &s.l.j.packs
 	var undo []release
 	for len(recs) > 0 {
 		f := s.fileToFill()
 		undo = append(undo, release{f.number, record.Extent{Hi: f.size()}})
-		n, err := p.appendTo(f, recs)
+		n, err := p.appendTo(f, recs, reflinkFrom)
 		if err != nil {
 			return s.l.j.packFailed(err, undo)
 		}
@@ -117,7 +118,7 @@ func (p *packs) mayGrow(f *packFile, beginOffset uint64) bool {
 }
 
 // appendTo appends records from recs to f until f is full, syncs the file, and returns how many records it has written.
-func (p *packs) appendTo(f *packFile, recs []*record.Record) (n int, err error) {
+func (p *packs) appendTo(f *packFile, recs []*record.Record, reflinkFrom *os.File) (n int, err error) {
 	off := f.size()
 	file, err := p.open(f.number, off == 0)
 	if err != nil {
@@ -126,10 +127,13 @@ func (p *packs) appendTo(f *packFile, recs []*record.Record) (n int, err error) 
 	w := packWriter{file: file, off: off, buf: record.Alloc(packWriteBytes)[:0]}
 	defer record.Free(w.buf)
 	for ; n < len(recs) && !f.full(p.limit); n++ {
-		w.write(recs[n].Raw)
+		if !w.reflink(recs[n], reflinkFrom) {
+			w.write(recs[n].Raw)
+		}
 		w.write(f.add(recs[n], p.limit))
 	}
 	w.flush()
+	w.fillGaps()
 	if w.err != nil {
 		_ = file.Close() // the caller removes what was written
 		return 0, w.err
@@ -184,6 +188,7 @@ type packWriter struct {
 	file vfs.File
 	off  int64 // the position in the file at which buf will be written
 	buf  []byte
+	gaps []gap // left for fillGaps
 	err  error // the first write error; nothing is written after it
 }
 

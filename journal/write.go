@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/bits"
+	"os"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -56,6 +57,9 @@ type Batch struct {
 	// waits until those files are synced. Once a log has packed files, it packs all later records too. Packed records
 	// cannot be quarantined or replaced.
 	Pack bool
+	// ReflinkFrom, if not nil, is a file that holds the data of each write in Records, at the write's offset, until Write
+	// returns. A packed file then shares the blocks of large payloads with that file where it can; see Log.Padding.
+	ReflinkFrom *os.File
 }
 
 // Pending is a Batch on its way to the disk.
@@ -202,7 +206,7 @@ func (l *Log) awaitCut() {
 // records from b, because pebble stores nothing for them.
 func (s *step) putInFiles(b *Batch) (err error) {
 	if len(b.Records) > 0 && (b.Pack || s.hasPacks()) {
-		err = s.pack(b.Records)
+		err = s.pack(b.Records, b.ReflinkFrom)
 		b.Records = nil
 	} else {
 		err = s.putLarge(b)

@@ -52,6 +52,7 @@
 //	write    the content
 //	zero     the extent read as zeroes
 //	trim     the content could not be read
+//	mark     padding, so that the next content can be reflinked from the image (reflink.go); no list names it
 //	members  a list of the contents since the list before: u64 number of that one, and of each
 //	         content u64 number, u64 offset, u64 length, u64 attachment, little-endian
 //

@@ -74,6 +74,8 @@ func (p *Store) keep(from record.Seq, changes []image.Change) error {
 	if err != nil || !p.snapshots.below(from) {
 		return errors.Join(err, p.awaitDurable())
 	}
+	p.borrow(changes)
+	defer p.endLoan()
 	at := p.log.Load().Last().Seq
 	kept := make([]content, 0, len(fresh))
 	for i, x := range fresh {
@@ -81,12 +83,16 @@ func (p *Store) keep(from record.Seq, changes []image.Change) error {
 			runtime.Gosched() // on a single CPU this loop would delay client writes
 		}
 		if err := p.read(x, func(rec *record.Record) error {
+			if p.pad(rec) {
+				at++
+			}
+			at++
 			// Save the extent without warning about unreadable blocks during the redo (journal replay) after a crash. A
 			// block may then be unreadable only because it is newer than its checksum, and its old content was saved
 			// before the crash. If the block is really damaged, a reader of the snapshot finds that out.
-			kept = append(kept, content{piece{rec.Extent(), 0}, from})
+			kept = append(kept, content{piece{rec.Extent(), at}, from})
 			if rec.Kind == record.KindTrim && !p.o.Image.Redoing() {
-				p.suspect(at+record.Seq(len(kept)), ErrLost)
+				p.suspect(at, ErrLost)
 			}
 			return p.add(rec, from)
 		}); err != nil {
@@ -101,10 +107,6 @@ func (p *Store) keep(from record.Seq, changes []image.Change) error {
 	}
 	if bytes > 0 {
 		p.noteErased(changes)
-	}
-	for i := range kept {
-		at++
-		kept[i].Seq = at
 	}
 	return p.publish(kept)
 }

@@ -104,6 +104,7 @@ type Store struct {
 	batch    []*record.Record
 	bytes    int64 // the size of the records in batch
 	habit    record.Habit
+	loan     loan
 	// These fields hold the limits of the constants with the same names, so that tests can lower them.
 	listMax     int
 	spillPieces int
@@ -470,7 +471,7 @@ func (p *Store) openViews() []*View {
 // the write is durable.
 func (p *Store) store(recs []*record.Record) error {
 	// The write is urgent, because the changes that wait for it are committed, and reads wait for those changes.
-	b := journal.Batch{Records: recs, Pack: true, Urgent: true}
+	b := journal.Batch{Records: recs, Pack: true, Urgent: true, ReflinkFrom: p.loan.file}
 	if recs == nil {
 		p.change(func() {
 			p.snapshots.prune()

@@ -1,0 +1,47 @@
+package image
+
+import (
+	"os"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a snapshot that saves old contents. Does: opens the image's file as a source of reflinks. Goes to: the
+// journal, whose packed file then shares the blocks.
+
+// Lend returns the image's file, so that the caller of Apply can reflink the extents, at least one, into a file on the
+// given file system. It returns nil if the caller must copy them. The caller passes the result to EndLoan.
+func (im *Image) Lend(extents []record.Extent, fileSystem uint64) *os.File {
+	if slices.ContainsFunc(extents, im.bad.near) {
+		return nil // a read may get the bytes of a bad sector from the page cache, but a reflink would get that sector
+	}
+	var f *os.File
+	_ = im.before(extents[0].Lo, extents[0].Len(), func() (err error) { // after an error f is nil
+		if d := im.regularFile(); d != nil && d.fileSystem == fileSystem && im.Reflinks() && !im.Moving() {
+			f, err = im.reopen(d, os.O_RDONLY)
+		}
+		return err
+	})
+	if f == nil {
+		return nil
+	}
+	fd := int(f.Fd())
+	for _, x := range extents {
+		// After a failed writeback only the page cache has the right bytes, so nothing may be lent any more. The kernel
+		// reports the failure to the image's own descriptor too, so the next Sync fails.
+		if im.await(func() error { return writeOut(fd, x) }) != nil {
+			im.reflinks.on.Store(false)
+			im.closeSecond(f)
+			return nil
+		}
+	}
+	return f
+}
+
+// EndLoan closes a result of Lend, which may be nil.
+func (im *Image) EndLoan(f *os.File) {
+	if f != nil {
+		im.closeSecond(f)
+	}
+}
