@@ -1,6 +1,7 @@
 package nbd_test
 
 import (
+	"bytes"
 	"context"
 	"sync/atomic"
 	"testing"
@@ -61,6 +62,32 @@ func TestDistantReadsStartInOneBatchBeforeTheReaderWaitsOrEnds(t *testing.T) {
 		}
 		if got := d.batches.Load(); got != 1 {
 			t.Errorf("before a %s: the reads went in %d batches, want 1", name, got)
+		}
+	}
+}
+
+func TestReadsThatMissTheCacheGetASecondTry(t *testing.T) {
+	const reads, size = 8, 4096
+	for name, misses := range map[string]int32{"fast disk": 1, "slow disk": 2} {
+		var tries [reads]atomic.Int32
+		d := nbdtest.Instant{MemDisk: memDisk(), Busy: func(off int64) bool { return tries[off/size].Add(1) <= misses }}
+		c := attach(t, pipe(t, serveDisk(t, d), true), false)
+		var batch []nbdtest.Request
+		for i := range uint64(reads) {
+			write(t, c, i*size, pattern(size, byte(i)))
+			batch = append(batch, nbdtest.Request{Cmd: proto.CmdRead, Off: i * size, Length: size})
+		}
+		if _, err := c.Send(batch...); err != nil {
+			t.Fatal(err)
+		}
+		for range reads {
+			r, err := c.Recv()
+			if err != nil || !bytes.Equal(r.Data, pattern(size, byte(r.Request.Off/size))) {
+				t.Fatalf("%s: a reply lacks its data: %v", name, err)
+			}
+		}
+		if first, last := tries[0].Load(), tries[reads-1].Load(); first != 2 || last != 1 {
+			t.Errorf("%s: got %d tries of the first read and %d of the last, want 2 and 1", name, first, last)
 		}
 	}
 }

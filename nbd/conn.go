@@ -74,6 +74,10 @@ type conn struct {
 	sendReplies func() // out.flush, bound once so that a queued read allocates nothing
 	readsQueued bool   // the batcher may hold reads back; owned by the reader
 
+	// missed holds the small reads that ReadNow has refused, until the reader runs out of buffered requests. The quota
+	// bounds it, and the reader owns it.
+	missed []*request
+
 	quota quota
 	// batch gathers the replies of the requests that the reader answers by itself, until it runs out of buffered
 	// requests. It is empty while its buf is nil. Owned by the reader.

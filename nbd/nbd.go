@@ -75,8 +75,8 @@ type Disk interface {
 // NowReader is an optional interface of Disk for non-blocking reads.
 type NowReader interface {
 	// ReadNow fills p if that is possible without waiting (page cache, lease held) and else reports false,
-	// leaving p undefined; the server then uses ReadAt. It runs in the goroutine that reads the connection,
-	// so it delays all later requests.
+	// leaving p undefined; the server may try once more, and then uses ReadAt. It runs in the goroutine that reads
+	// the connection, so it delays all later requests.
 	ReadNow(p []byte, off int64) (done bool, err error)
 }
 

@@ -24,6 +24,7 @@ func (c *conn) transmit() error {
 	defer c.sendReads()
 	for {
 		if c.in.buffered() < proto.RequestLen {
+			c.retryMissed()
 			if !c.more() {
 				c.flush()
 			}
@@ -161,18 +162,34 @@ func (c *conn) read(h *header) error {
 		return nil
 	}
 	if c.now != nil && n <= nowRead {
-		var done bool
 		if n <= smallRead {
-			done = c.readSmall(h, cost)
-		} else {
-			done = c.readLarge(h, cost)
+			if !c.readSmall(h, cost) {
+				c.missed = append(c.missed, newRequest(c, h, cost))
+			}
+			return nil
 		}
-		if done {
+		if c.readLarge(h, cost) {
 			return nil
 		}
 	}
 	c.dispatch(newRequest(c, h, cost))
 	return nil
+}
+
+// retryMissed tries ReadNow once more for the reads that it has refused, and hands the rest to workers. A miss in the
+// page cache makes the kernel fetch the data, which may have arrived while the reader handled the later requests. The
+// last read gets no second try, because it has had the least time.
+func (c *conn) retryMissed() {
+	missed := c.missed
+	c.missed = nil // readSmall may flush, which would dispatch these reads too
+	for i, r := range missed {
+		if i < len(missed)-1 && c.readSmall(&r.header, r.cost) {
+			r.free()
+		} else {
+			c.dispatch(r)
+		}
+	}
+	c.missed = missed[:0]
 }
 
 // readDistant starts a READ that waits for another host. A large read is not batched, so that the writer goroutine can
@@ -190,8 +207,12 @@ func (c *conn) readDistant(h *header, cost int64) {
 	c.batcher.QueueRead(data, int64(h.off), r.w.Done, c.sendReplies)
 }
 
-// sendReads starts the reads that the disk has held back. The reader must call it before it waits or ends.
+// sendReads starts the reads that the reader or the disk has held back. The reader must call it before it waits or ends.
 func (c *conn) sendReads() {
+	for _, r := range c.missed {
+		c.dispatch(r)
+	}
+	c.missed = c.missed[:0]
 	if c.readsQueued {
 		c.readsQueued = false
 		c.batcher.SendReads()
