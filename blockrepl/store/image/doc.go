@@ -18,7 +18,7 @@
 // stripes of a group, in ascending order, before it writes the first byte, and unlocks them after the last. A read
 // likewise locks all of its stripes first. A read therefore sees all or nothing of each group that shares a stripe with
 // it, and since groups are applied one by one, it sees a prefix. The locks are held over I/O: that is their purpose.
-// Writes and reads go through the page cache, so that a group is mostly a copy in memory.
+// Writes go through the page cache, so that a group is mostly a copy in memory. So do most reads; see bypass.go.
 //
 // # Sums
 //

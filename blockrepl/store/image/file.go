@@ -23,6 +23,8 @@ type file struct {
 	step   int   // the most bytes that one call writes
 	memory bool  // the file is on tmpfs
 
+	bypass bypass
+
 	holes *holeMap // nil unless the file is on ZFS
 
 	// lastRun caches the last answer of SEEK_HOLE until blocks are freed. SEEK_HOLE walks to the end of the data,
@@ -48,6 +50,11 @@ type dataRun struct {
 }
 
 func (d *file) readAt(p []byte, off int64) error {
+	if d.bypasses(p, off) {
+		if tried, err := d.readPastCache(p, off); tried {
+			return err
+		}
+	}
 	for len(p) > 0 {
 		n, err := ignoringEINTR(func() (int, error) { return unix.Pread(d.fd, p, off) })
 		if err != nil {
@@ -91,7 +98,7 @@ func (d *file) readNow(p []byte, off int64) (bool, error) {
 	return false, nil
 }
 
-// adapt sets d.step (the size of a write call) and d.memory for the file's file system. XFS and tmpfs get larger
+// adapt sets d.step (the size of a write call), d.memory and d.bypass for the file's file system. XFS and tmpfs get larger
 // writes: they keep no list of a folio's blocks, so large folios do not slow later small writes.
 func (d *file) adapt() {
 	d.step = writeMax
@@ -100,6 +107,7 @@ func (d *file) adapt() {
 		return
 	}
 	d.memory = fs.Type == unix.TMPFS_MAGIC
+	d.bypass.allowed = fs.Type == unix.EXT4_SUPER_MAGIC || fs.Type == unix.XFS_SUPER_MAGIC
 	if d.memory || fs.Type == unix.XFS_SUPER_MAGIC {
 		d.step = writeWide
 	}

@@ -170,15 +170,26 @@ func (im *Image) scatter(d *file, runs []run) (*run, error) {
 
 func (d *guarded) readAt(p []byte, off int64) error {
 	for len(p) > 0 {
-		buf := record.Alloc(min(len(p), scanBuffer))
+		buf, whole := allocForRead(min(len(p), scanBuffer))
 		if err := d.im.readAside(p, buf, off, d.bare.readAt); err != nil {
 			return err
 		}
 		p = p[len(buf):]
 		off += int64(len(buf))
-		record.Free(buf)
+		record.Free(whole)
 	}
 	return nil
+}
+
+// allocForRead returns a buffer of n bytes, and the slice to pass to record.Free. The buffer is aligned if the read is
+// large enough to skip the page cache.
+func allocForRead(n int) (buf, whole []byte) {
+	if n < bypassLeast {
+		whole = record.Alloc(n)
+		return whole, whole
+	}
+	whole = record.Alloc(n + BlockBytes)
+	return whole[toBlockStart(whole):][:n], whole
 }
 
 func (d *guarded) readNow(p []byte, off int64) (bool, error) {

@@ -53,6 +53,12 @@ const (
 	// keep the caller's thread copying for too long.
 	readNowMax = 256 << 10
 
+	// bypassLeast is the smallest read that may skip the page cache, in bytes. A read within streamBytes of the previous
+	// one does not, because it gains from readahead. Nor does one in cacheEvery, so that hot data ends up in the cache.
+	bypassLeast = 512 << 10
+	streamBytes = 16 << 20
+	cacheEvery  = 8
+
 	// scanBuffer is how much HashBlocks and IsZero read at once, in bytes, and thus how long they hold a stripe.
 	scanBuffer = 1 << 20
 

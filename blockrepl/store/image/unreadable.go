@@ -5,9 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unsafe"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -126,18 +123,10 @@ func (im *Image) fetchAside(p []byte, off int64, failed bool) *DamageError {
 // block. It checks with mincore first, because even a non-blocking read starts a readahead.
 func (im *Image) readCached(p []byte, off int64) bool {
 	d := im.osFile()
-	page := unix.Getpagesize()
 	if d == nil {
 		return false
 	}
-	view, err := unix.Mmap(d.fd, off/int64(page)*int64(page), page, unix.PROT_NONE, unix.MAP_SHARED)
-	if err != nil {
-		return false
-	}
-	defer unix.Munmap(view)
-	var resident byte
-	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&view[0])), uintptr(page), uintptr(unsafe.Pointer(&resident)))
-	if errno != 0 || resident&1 == 0 {
+	if some, err := d.anyCached(off, 1); !some || err != nil {
 		return false
 	}
 	done, _ := im.disk.readNow(p, off) // after an error, the block still counts as unreadable
