@@ -111,7 +111,20 @@ func (k Key) seal(is kind, name string, codec record.Codec, content []byte, leng
 
 // sealAs is seal for any version of the format.
 func (k Key) sealAs(version byte, is kind, name string, codec record.Codec, content []byte, length int) []byte {
-	b := make([]byte, frameHeader, frameHeader+len(content)+sha256.Size+16)
+	return k.sealInto(newFrame(len(content)), version, is, name, codec, content, length)
+}
+
+// newFrame returns a blank header, with the capacity for the rest of an object that has n bytes of content.
+func newFrame(n int) []byte {
+	const tagBytes = 16 // of GCM
+	b := record.Uncleared(frameHeader + n + tagBytes + sha256.Size)[:frameHeader]
+	clear(b)
+	return b
+}
+
+// sealInto is sealAs with a buffer b from newFrame. content may lie in that buffer, right after the header. It is then
+// encrypted in place.
+func (k Key) sealInto(b []byte, version byte, is kind, name string, codec record.Codec, content []byte, length int) []byte {
 	binary.LittleEndian.PutUint32(b, frameMagic)
 	b[3] = version
 	b[4] = byte(is)

@@ -41,7 +41,7 @@ func (a *Archive) sealRecords(from record.Pos, recs []*record.Record) (LogSegmen
 	if n > segmentBytes {
 		return p, nil, fmt.Errorf("archive: bug: a log segment of %d bytes could not be read", n)
 	}
-	b := make([]byte, 0, n)
+	b := newFrame(n)
 	for _, r := range recs {
 		if r.Prev != from.Sum || r.Seq != from.Seq+1 {
 			return p, nil, fmt.Errorf("archive: bug: record %v does not follow %v", r.Pos(), from)
@@ -49,7 +49,7 @@ func (a *Archive) sealRecords(from record.Pos, recs []*record.Record) (LogSegmen
 		from = r.Pos()
 		b = append(b, r.Raw...)
 	}
-	return p, a.Key.seal(kindRecords, a.SegmentName(p), record.CodecNone, b, len(b)), nil
+	return p, a.Key.sealInto(b[:frameHeader], frameVersion, kindRecords, a.SegmentName(p), record.CodecNone, b[frameHeader:], n), nil
 }
 
 func (a *Archive) putSegment(ctx context.Context, p LogSegment, object []byte) error {
