@@ -28,6 +28,8 @@ func sumsOfRecords(recs []*record.Record) (list sumList, err error) {
 	var plain []byte
 	for _, r := range recs {
 		switch {
+		case r.Kind == record.KindWrite && r.Codec == record.CodecNone:
+			list = list.with(r.Seq, r.Extent(), r.StoredPayload())
 		case r.Kind == record.KindWrite:
 			if plain, err = r.AppendPayload(plain[:0]); err != nil {
 				return nil, err
