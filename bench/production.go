@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 )
 
 const (
@@ -73,6 +74,7 @@ func (s *productionSite) afterSnapshot(l load) figures {
 	archived := treeBytes(s.archive)
 	f := s.withCost(cost, func() figures {
 		defer s.awaitBackup()
+		defer s.startProfiles(strings.ReplaceAll(s.part+" "+l.name, " ", "-"), s.servers)()
 		return s.fio(master.engine("vol0"), l.plain()+lasting(2))
 	})
 	f[archivePerByte] = (treeBytes(s.archive) - archived) / f[clientBytes]
