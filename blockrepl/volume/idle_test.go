@@ -40,3 +40,22 @@ func TestSpaceIsCheckedLessOftenOnlyWhileAllVolumesAreQuiescent(t *testing.T) {
 		}
 	})
 }
+
+func TestSlaveInfersClientsFromRecentWrites(t *testing.T) {
+	servertest.InBubble(t, 2, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		want := func(when string, i int, used bool) {
+			t.Helper()
+			if got := c.Servers[i].Host().Peers()[0].MayHaveClients(); got != used {
+				t.Errorf("%s, server %d assumes clients: %v, want %v", when, i, got, used)
+			}
+		}
+		want("before any write", 1, false)
+		c.Connect(0, "client").Write(0, []byte("x"))
+		want("after a write", 1, true)
+		time.Sleep(time.Minute)
+		want("a minute later", 1, false)
+		want("with an idle connection", 0, true)
+	})
+}

@@ -27,6 +27,8 @@ const (
 	// quiesceTimeouts is how long a volume must be unused before it stops its timers and heartbeats, in peer timeouts
 	// (replica/quiesce.go).
 	quiesceTimeouts = 2
+	// usedFor is how long after a write a volume fails over ahead of the unused ones (peer/untold.go).
+	usedFor = 30 * time.Second
 	// inboxBytesMax bounds a volume's unprocessed peer messages, in bytes. Beyond it the link is not read; if
 	// the loop stalls for inboxPatience, streamed records are dropped instead.
 	inboxBytesMax = 64 << 20

@@ -300,7 +300,7 @@ func (v *Volume) store(s *saved.Store, early []replica.Stream) {
 	if v.writer.Dead() {
 		return
 	}
-	v.activity.wrote(s.Records)
+	v.activity.wrote(v.roundAt, s.Records)
 	v.Share.Logged(s.Records, v.rep.Commit(), v.isPopulating(s.Records))
 	v.times.Numbered(v.host.ID, v.rep.Epoch(), s, v.roundAt)
 	if err := v.openLog(s); err != nil {

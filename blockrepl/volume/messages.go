@@ -42,6 +42,13 @@ func (l peerAdapter) Concerns(id record.ServerID) bool {
 	return c.all || slices.Contains(c.ids, id) || l.v.opt.UUID.IsZero() || l.v.opt.FromSection
 }
 
+// MayHaveClients implements peer.Volume. The clients of other servers show only in their writes. A witness sees no
+// writes, but a takeover may need its vote.
+func (l peerAdapter) MayHaveClients() bool {
+	v := l.v
+	return v.witness || v.activity.wroteLately(v.host.Clock()) || len(v.clients.list()) > 0
+}
+
 func (l peerAdapter) Post(ev replica.Event)         { l.v.in.post(ev) }
 func (l peerAdapter) Warn(text string, args ...any) { l.v.logLimited(slog.LevelWarn, text, args...) }
 

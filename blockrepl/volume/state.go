@@ -173,11 +173,12 @@ func (p *published) updateNeededPeers(rep *replica.Replica) bool {
 // activity counts the writes to a volume, through any server.
 type activity struct {
 	writtenBytes atomic.Int64 // since the volume was opened
+	usedUntil    atomic.Int64 // replica.Time: usedFor after the last write
 	catchUp      *pacer.CatchUp
 }
 
 // wrote adds the bytes of the records in a journal batch that change the image to the counters.
-func (a *activity) wrote(recs []*record.Record) {
+func (a *activity) wrote(now replica.Time, recs []*record.Record) {
 	var n int64
 	for _, r := range recs {
 		if r.Kind.ChangesImage() {
@@ -187,5 +188,8 @@ func (a *activity) wrote(recs []*record.Record) {
 	if n > 0 {
 		a.catchUp.Wrote(n)
 		a.writtenBytes.Add(n)
+		a.usedUntil.Store(int64(now.Add(usedFor)))
 	}
 }
+
+func (a *activity) wroteLately(now replica.Time) bool { return int64(now) < a.usedUntil.Load() }

@@ -108,6 +108,7 @@ func (deafNet) Dial(context.Context, string) (net.Conn, error) { return nil, err
 type fakeVolume struct {
 	tag   uint64
 	aloof atomic.Bool  // no server concerns it
+	used  atomic.Bool  // it has clients
 	slow  atomic.Int64 // how long Receive takes, as a time.Duration
 	frame func(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (*wire.Append, error)
 
@@ -119,6 +120,7 @@ type fakeVolume struct {
 
 func (v *fakeVolume) Tag() uint64                                            { return v.tag }
 func (v *fakeVolume) Concerns(record.ServerID) bool                          { return !v.aloof.Load() }
+func (v *fakeVolume) MayHaveClients() bool                                   { return v.used.Load() }
 func (v *fakeVolume) Leaving() *wire.Leaving                                 { return &wire.Leaving{Reason: "bye", Restart: true} }
 func (v *fakeVolume) CatchUpDelay(record.ServerID, record.Seq) time.Duration { return 0 }
 

@@ -85,6 +85,11 @@ const (
 	silentBeats = 4
 	beatLeast   = 10 * time.Millisecond
 	beatMost    = time.Hour
+	// unusedAtOnce bounds the volumes without clients that learn of a silent peer together with those that have clients.
+	// If there are more, they all wait for headStartSixteenths of Config.Timeout, rounded up to a heartbeat. By default that
+	// outlasts the old master's lease, and ends before the turn of the second candidate for a takeover.
+	unusedAtOnce        = 64
+	headStartSixteenths = 3
 	// A gap in a peer's traffic lengthens its silence timeout for gapKept. A gap that was wrongly reported as silence
 	// does so for alarmKept, which doubles with each further false alarm up to alarmsForgotten.
 	gapKept         = time.Minute

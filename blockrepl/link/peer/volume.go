@@ -17,6 +17,9 @@ type Volume interface {
 	// Concerns reports whether the volume needs its link to a server even if that server does not ask for it.
 	// It never blocks. Call Links.Reconsider when it becomes true.
 	Concerns(record.ServerID) bool
+	// MayHaveClients reports whether a client may be waiting for the volume, at any server. It is an estimate, which
+	// only decides the order of failovers. It never blocks.
+	MayHaveClients() bool
 	// Post queues an event, such as LinkUp or LinkDown, for the volume's loop. It never blocks.
 	Post(replica.Event)
 	// Receive handles a message from l. Nothing more is read from l until it returns.

@@ -111,16 +111,28 @@ func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
 	limit := p.silenceTimeout.limit(now, every, cfg.Silence)
 	is := l.heartbeatMonitor.quiet >= limit || was && l.heartbeatMonitor.quiet > 0
 	if is == was {
+		l.postSilent(l.untold.due(l.heartbeatMonitor.quiet))
 		return is
 	}
 	if was && gap < cfg.Timeout {
 		l.log(slog.LevelInfo, "a peer that seemed down was only slow, so its timeout is longer from now on", "silent_for", gap, "limit", limit)
 	}
 	p.setSilent(is)
-	for _, v := range l.users.list() {
-		v.Post(replica.Silent{Peer: p.id, Session: l.session, For: l.heartbeatMonitor.quiet})
+	volumes := l.users.list()
+	l.untold = untold{}
+	// No volume waits beyond Timeout, because a quiescent one has no timer of its own to notice the silence.
+	if quiet := l.heartbeatMonitor.quiet; is && quiet < cfg.Timeout {
+		volumes = l.untold.postpone(volumes, min(quiet+cfg.Timeout*headStartSixteenths/16, cfg.Timeout))
 	}
+	l.postSilent(volumes)
 	return is
+}
+
+// postSilent tells volumes for how long the peer has been silent.
+func (l *Link) postSilent(volumes []Volume) {
+	for _, v := range volumes {
+		v.Post(replica.Silent{Peer: l.Peer(), Session: l.session, For: l.heartbeatMonitor.quiet})
+	}
 }
 
 // Silent returns a channel that is closed once a peer's host has fallen silent. After it is heard again, Silent
