@@ -8,7 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // lingering returns two servers and a client whose writes gather before they are applied.
@@ -59,3 +61,30 @@ func TestStoppedSlaveHasAppliedEveryAnsweredWrite(t *testing.T) {
 		}
 	})
 }
+
+// wantFewBatchesAfterSnapshot takes a snapshot by way of one server, and then counts the batches in which each server
+// applies a write every millisecond. Each batch syncs its old contents.
+func wantFewBatchesAfterSnapshot(t *testing.T, via int) {
+	const writes, batchesMax = 200, 20
+	synctest.Test(t, func(t *testing.T) {
+		c, cl := lingering(t)
+		c.Must(c.Operator(via).Bookmark(t.Context(), c.Vol(via).Name(), client.BookmarkRequest{Name: "s"}))
+		batchEnds := []map[record.Seq]bool{{}, {}}
+		for block := range int64(writes) {
+			cl.Write(block*4096, bytes.Repeat([]byte{1, 2}, 2048))
+			time.Sleep(time.Millisecond)
+			synctest.Wait()
+			for i, ends := range batchEnds {
+				ends[c.Vol(i).Applier.Applied()] = true
+			}
+		}
+		for i, ends := range batchEnds {
+			if got := len(ends); got < 2 || got > batchesMax {
+				t.Errorf("server %d applied %d writes in %d batches, want 2 to %d", i, writes, got, batchesMax)
+			}
+		}
+	})
+}
+
+// Bug: the command lists the snapshots, after which each slave applied every write by itself for five seconds.
+func TestWritesGatherAfterASnapshot(t *testing.T) { wantFewBatchesAfterSnapshot(t, 0) }

@@ -1,6 +1,8 @@
 package volume
 
 import (
+	"context"
+
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
@@ -38,7 +40,7 @@ func (a applyAdapter) Synced(resets uint64, seq record.Seq, image []saved.Sample
 	}
 }
 
-func (a applyAdapter) Awaited()               { a.v.in.post(replica.Awaited{}) }
+func (a applyAdapter) Awaited(seq record.Seq) { a.v.in.post(replica.Awaited{Through: seq}) }
 func (a applyAdapter) Mend(damage error) bool { return a.v.transfers.mender.Mend(damage) }
 
 func (a applyAdapter) Unreadable(seq record.Seq, damage error) {
@@ -66,6 +68,15 @@ func (v *Volume) newPipeline(start *saved.Start) {
 	})
 	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Reflinks: v.reflinks,
 		Stalls: func() *apply.StallWatch { return v.Store().Stalls }, Synced: v.saveVote})
+}
+
+// reachRepeatedly is like Applier.Reach, for a caller that will soon wait again, such as a scrub or a resync. Writes then
+// go to the image without delay for a while.
+func (v *Volume) reachRepeatedly(ctx context.Context, seq record.Seq) error {
+	if v.Applier.Applied() < seq {
+		v.in.post(replica.Awaited{Through: seq, Repeats: true})
+	}
+	return v.Applier.Reach(ctx, seq)
 }
 
 // reflinks reports whether the image takes large writes from the journal without copying them.

@@ -110,7 +110,7 @@ func (a *scrubAdapter) Note(n *replica.Note)     { a.v.PostNote(n) }
 func (a *scrubAdapter) Wall() time.Time          { return a.v.host.Wall() }
 
 func (a *scrubAdapter) Reach(ctx context.Context, seq record.Seq) error {
-	return a.v.Applier.Reach(ctx, seq)
+	return a.v.reachRepeatedly(ctx, seq)
 }
 
 func (a *scrubAdapter) Records(from, to record.Seq) ([]*record.Record, error) {

@@ -112,7 +112,7 @@ func (r resyncAdapter) Gone(damaged repair.Set) bool      { return r.v.Scrubber.
 func (r resyncAdapter) Doubts(x record.Extent) repair.Set { return r.v.Scrubber.Doubts(x) }
 
 func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {
-	return r.v.Applier.Reach(ctx, r.v.published.committed())
+	return r.v.reachRepeatedly(ctx, r.v.published.committed())
 }
 
 func (r resyncAdapter) Applying() record.Seq { return r.v.Applier.Applying() }

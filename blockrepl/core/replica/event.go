@@ -79,9 +79,12 @@ type Gone struct {
 // Read: a read is waiting. Effects.Reads lists ID once it may access the image. ID is below 1<<63.
 type Read struct{ ID uint64 }
 
-// Awaited tells the state machine that something other than a read, such as a scrub, waits for committed records to
-// reach the image. For a while the replica then applies records at once, instead of letting them gather.
-type Awaited struct{}
+// Awaited tells the state machine that something other than a read, such as a scrub, waits for records to reach the
+// image. The replica applies them as soon as they are committed, instead of letting them gather.
+type Awaited struct {
+	Through record.Seq // the last of those records
+	Repeats bool       // more such waits will follow, so later records do not gather either for a while
+}
 
 // Stored tells the state machine that the journal batch (Store) with this ID, and all earlier batches, are fsynced.
 type Stored struct{ ID uint64 }
@@ -330,7 +333,7 @@ func (ev Submit) take(r *Replica)         { r.submit(ev.Ops) }
 func (ev Open) take(r *Replica)           { r.open(ev) }
 func (ev Gone) take(r *Replica)           { r.gone(ev.Conn, ev.Broken) }
 func (ev Read) take(r *Replica)           { r.read(ev.ID) }
-func (Awaited) take(r *Replica)           { r.hurry() }
+func (ev Awaited) take(r *Replica)        { r.onAwaited(ev) }
 func (ev Stored) take(r *Replica)         { r.stored(ev.ID) }
 func (ev Applied) take(r *Replica)        { r.onApplied(ev) }
 func (ev ImageSynced) take(r *Replica)    { r.imageSynced(ev.Seq, ev.Image) }

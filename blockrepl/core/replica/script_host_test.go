@@ -17,6 +17,7 @@ import (
 //	servers b a b             b's own configuration names these, in this order
 //	size b N, timeout b 10s   its configuration: the volume's size, peer_timeout
 //	linger a 25ms             Config.Linger, from now on
+//	awaited a N [repeats]     something waits until its image has number N
 //	content a [gone]          its image holds something that its journal knows nothing of
 //	doubt a                   its high-water file, when it starts, says that its journal held more
 //	shed a N                  after a checkpoint, the records for an absent server may take so many MiB
@@ -42,6 +43,8 @@ func (s *script) host(n *node, what string, args []string) bool {
 		s.c.hide(n.id.String())
 	case "differ":
 		n.step(Compared{Differs: true})
+	case "awaited":
+		n.step(Awaited{Through: record.Seq(s.number(args[0])), Repeats: slices.Contains(args, "repeats")})
 	case "lag":
 		n.still = true
 	case "apply":

@@ -475,7 +475,7 @@ var ErrStopped = errors.New("server has stopped")
 // Reach waits until all records through seq are applied to the image.
 func (a *Applier) Reach(ctx context.Context, seq record.Seq) error {
 	if a.Applied() < seq {
-		a.v.Awaited()
+		a.v.Awaited(seq)
 	}
 	stop := context.AfterFunc(ctx, a.wakeAll)
 	defer stop()

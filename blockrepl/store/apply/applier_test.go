@@ -67,7 +67,7 @@ func (v *volume) Unreadable(seq record.Seq, err error) {
 }
 func (v *volume) Resize(int64) error                           { return errors.New("no resize is expected") }
 func (v *volume) Full(err error)                               { v.t.Errorf("full: %v", err) }
-func (v *volume) Awaited()                                     {}
+func (v *volume) Awaited(record.Seq)                           {}
 func (v *volume) Fits()                                        {}
 func (v *volume) Fail(what string, err error)                  { v.t.Errorf("%s failed: %v", what, err) }
 func (v *volume) Stored(id uint64)                             { v.note(func() { v.stored = id }) }

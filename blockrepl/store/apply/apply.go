@@ -32,9 +32,9 @@ type Volume interface {
 	Applied(resets uint64, seq record.Seq, missed []*record.Record)
 	// Synced reports that the image is fsynced through seq, with samples of its blocks.
 	Synced(resets uint64, seq record.Seq, image []saved.Sample)
-	// Awaited tells the volume that a caller of Applier.Reach is waiting. The volume then has its committed records
-	// applied at once, instead of letting them gather for a larger batch.
-	Awaited()
+	// Awaited tells the volume that a caller of Applier.Reach is waiting for record seq. The volume then has the
+	// records through seq applied as soon as they are committed, instead of letting them gather for a larger batch.
+	Awaited(seq record.Seq)
 
 	// Mend replaces a damaged record with a peer's copy. It returns false if no peer has the record.
 	Mend(damage error) bool
