@@ -88,3 +88,6 @@ func wantFewBatchesAfterSnapshot(t *testing.T, via int) {
 
 // Bug: the command lists the snapshots, after which each slave applied every write by itself for five seconds.
 func TestWritesGatherAfterASnapshot(t *testing.T) { wantFewBatchesAfterSnapshot(t, 0) }
+
+// Bug: a slave took the command's check for a client's read, and expected more reads.
+func TestWritesGatherAfterASnapshotByWayOfASlave(t *testing.T) { wantFewBatchesAfterSnapshot(t, 1) }

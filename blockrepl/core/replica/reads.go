@@ -31,9 +31,9 @@ func (r *Replica) noteLease() {
 
 // read queues a read that missed the shell's fast path. A slave then applies writes without delay for a while, because
 // more reads are likely. A master does not, because its next reads will probably take the fast path past the unapplied
-// writes. It applies them only for this read.
+// writes. It applies them only for this read. So does a slave for the single read of a command (Confirm).
 func (r *Replica) read(id uint64) {
-	if r.role() != wire.RoleMaster {
+	if r.role() != wire.RoleMaster && id&confirmRead == 0 {
 		r.hurry()
 	}
 	r.reads.Add(id)
