@@ -17,7 +17,7 @@ import (
 // No acknowledgement waits for it: it bounds the redo after a crash and lets
 // records be trimmed.
 //
-// Rejected: writing the image back in small steps, so that its fsync finds less to do. The journal's fsyncs then
+// Rejected: writing the image back continuously, instead of just before its fsync. The journal's fsyncs then
 // meet the image's blocks all the time: the median write got slower, and p99 no better. O_DIRECT for the image
 // cost a third of the rate, with the same p99.
 
@@ -27,6 +27,13 @@ import (
 const (
 	checkpointBytes = 32 << 20
 	checkpointEvery = 5 * time.Second
+)
+
+// The writeback before a checkpoint ends after writeBackStepsMax steps, or once the writes that have arrived meanwhile
+// cost writeBackLagBytes, so that the journal is still trimmed in time. The fsync writes the rest at once.
+const (
+	writeBackStepsMax = 256
+	writeBackLagBytes = checkpointBytes / 2
 )
 
 // checkpointCost returns how much a record with that many bytes of data counts towards checkpointBytes. log may be nil.
@@ -49,7 +56,7 @@ type Checkpointer struct {
 	app     *Applier
 	wake    chan struct{} // capacity 1
 	quit    chan struct{} // closed by Close
-	dirty   atomic.Int64  // the checkpointCost of what was applied since the last fsync began
+	dirty   atomic.Int64  // the checkpointCost of what was applied since the last checkpoint began
 	want    atomic.Uint64 // an fsync is requested once this record number is applied; 0 if none is
 
 	calls // measures how long each fsync in Run takes
@@ -95,10 +102,7 @@ func (c *Checkpointer) Run() {
 				_ = c.app.resolveDoubts() // after an error the doubt stays, and the applier reports the cause when it gets there
 			}
 			tried = applied
-			c.begin()
-			err := c.Sync()
-			c.end()
-			if err != nil {
+			if err := c.take(asked); err != nil {
 				c.v.Fail("image", err)
 				return
 			}
@@ -108,11 +112,50 @@ func (c *Checkpointer) Run() {
 	}
 }
 
+// take takes one checkpoint. Unless that is urgent, it first writes the image back in small steps.
+func (c *Checkpointer) take(urgent bool) error {
+	c.dirty.Store(0) // before the writeback, so that its duration does not make checkpoints rarer
+	if !urgent {
+		if err := c.writeBack(); err != nil {
+			return err
+		}
+	}
+	c.begin()
+	defer c.end()
+	return c.syncAndReport()
+}
+
+// writeBack sends scattered writes to the disk a few at a time, so that fsyncs of the journal can pass between them.
+func (c *Checkpointer) writeBack() error {
+	defer c.since.Store(0) // a step that hangs shows in Waits, but no step counts as an fsync
+	for step := 0; step < writeBackStepsMax && !c.hurried(); step++ {
+		c.begin()
+		if more, err := c.img.WriteBackSome(); !more {
+			return err
+		}
+	}
+	return nil
+}
+
+// hurried reports whether the fsync must not be put off any longer.
+func (c *Checkpointer) hurried() bool {
+	select {
+	case <-c.quit:
+		return true
+	default:
+		return c.want.Load() != 0 || c.dirty.Load() >= writeBackLagBytes
+	}
+}
+
 // Sync fsyncs the image, and reports to the volume the record number through which the image is now durable. While
 // the image is in doubt (see image.Image.InDoubt), it reports nothing, and Run tries again later.
 func (c *Checkpointer) Sync() error {
-	resets := c.v.JournalResets()
 	c.dirty.Store(0)
+	return c.syncAndReport()
+}
+
+func (c *Checkpointer) syncAndReport() error {
+	resets := c.v.JournalResets()
 	seq := c.app.Applied()
 	inDoubt := c.img.InDoubt()
 	if err := c.img.Sync(); err != nil {

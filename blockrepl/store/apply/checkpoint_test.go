@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums/sumstest"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -97,5 +98,31 @@ func TestDamagedRecordWithholdsNoCheckpoint(t *testing.T) {
 			a.To(3)
 			wantVerdict(t, v, a, 1, damaged > 2)
 		})
+	}
+}
+
+func TestWriteBackYieldsToACheckpointThatCannotWait(t *testing.T) {
+	for name, event := range map[string]func(*Checkpointer){
+		"nothing":     func(*Checkpointer) {},
+		"a request":   func(c *Checkpointer) { c.Ask(1) },
+		"many writes": func(c *Checkpointer) { c.Dirtied(writeBackLagBytes) },
+		"a stop":      (*Checkpointer).Close,
+	} {
+		_, c, img := disks(t, newVolume(t), pressed(t, 512))
+		for i := range int64(256) {
+			if err := img.Apply([]image.Change{{Kind: record.KindWrite, Off: i << 16, Len: 512, Data: make([]byte, 512)}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if more, err := img.WriteBackSome(); !more && err == nil {
+			t.Skip("needs a temporary directory on a disk")
+		}
+		event(c)
+		if err := c.writeBack(); err != nil || c.Waits() != 0 {
+			t.Fatalf("after %s: got %v, and a call has been running for %v", name, err, c.Waits())
+		}
+		if left, err := img.WriteBackSome(); err != nil || left != (name != "nothing") {
+			t.Errorf("after %s: writes are left: %v, %v", name, left, err)
+		}
 	}
 }

@@ -69,10 +69,13 @@ func (im *Image) applyLocked(changes []Change) error {
 	return nil
 }
 
-// writeBack starts the writeback of large writes. It can block on a busy disk, so it runs outside the stripe
-// locks.
+// writeBack starts the writeback of large writes, and notes the others for WriteBackSome. It can block on a busy disk,
+// so it runs outside the stripe locks.
 func (im *Image) writeBack(group []Change) {
 	d := im.osFile()
+	if d != nil && !d.memory {
+		im.backlog.note(group)
+	}
 	for i := 0; d != nil && i < len(group); i++ {
 		if c := &group[i]; c.Kind == record.KindWrite && c.Len >= writeBackLeast {
 			off := c.Off

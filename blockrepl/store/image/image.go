@@ -45,7 +45,8 @@ type Image struct {
 	onDamage func(*DamageError, bool) // may be nil
 	repair   func(*DamageError) bool  // tries to repair the damaged blocks that a read has found; from Options.Mend; may be nil
 
-	bad badBlocks
+	bad     badBlocks
+	backlog backlog
 
 	changedBytes atomic.Int64                  // bytes changed since Open, plus one block for each change
 	withheld     atomic.Pointer[record.Extent] // the extent whose reads are refused, or nil; see Withhold
@@ -183,6 +184,7 @@ func (im *Image) flush() error {
 	if err := im.failed(); err != nil {
 		return err
 	}
+	im.backlog.forget()
 	if err := im.disk.sync(); err != nil {
 		return im.fail("sync", record.Extent{}, err)
 	}

@@ -38,6 +38,12 @@ const (
 	// collide with the journal's fsyncs.
 	writeBackLeast = 256 << 10
 
+	// writeBackDepth is how many smaller writes WriteBackSome sends to the disk at once. Fewer than backlogLeast are
+	// left to the fsync. At most backlogMax are remembered; further writes make the steps larger.
+	writeBackDepth = 32
+	backlogLeast   = 128
+	backlogMax     = 8192
+
 	// zeroByWriting is the length below which zeroes are written instead of requested with fallocate, in bytes.
 	// A copy into the page cache costs less than a file system transaction.
 	zeroByWriting = 64 << 10
