@@ -25,7 +25,8 @@ const (
 type ShareList struct {
 	Shares []ShareStatus `json:"shares"` // by name
 	// Dormant lists the shares that restored volumes and standbys had where they came from, and those of superseded
-	// volumes. Nobody serves them. To serve one, create it with the same Serial and Target once its clients have stopped.
+	// volumes. Nobody serves them. To serve one, create it. Keep its serial, target and address only if all its
+	// clients and the other site's gateways are stopped.
 	Dormant []Share `json:"dormant,omitempty"`
 	// Incomplete says why the list may be out of date, and which servers to start, or is "".
 	Incomplete string `json:"incomplete,omitempty"`

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -189,7 +190,7 @@ func (s *Service) awaitWithdrawal(ctx context.Context, id record.VolumeID) error
 
 // forget removes a dormant share.
 func (s *Service) forget(ctx context.Context, id record.VolumeID, dormant *client.Share, q client.RemoveShareRequest) (r client.ShareReport, err error) {
-	r.ShareStatus = client.ShareStatus{Share: *dormant, State: client.ShareUnserved, Reason: "it was dormant"}
+	r.ShareStatus = client.ShareStatus{Share: *dormant, State: client.ShareUnserved, Reason: sharetext.WasDormant}
 	if err := checkRight(ctx, &dormant.ShareSpec); err != nil || q.DryRun {
 		return r, err
 	}

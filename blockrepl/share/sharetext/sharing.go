@@ -77,9 +77,9 @@ func quote(word string) string {
 	return word
 }
 
-// CreateCommand returns the command that creates a share with the same identity, so that its clients recognize it. FILE
+// createCommand returns the command that creates a share with the same identity, so that its clients recognize it. FILE
 // stands for the file with its secret.
-func CreateCommand(s *client.Share) client.Advice {
+func createCommand(s *client.Share) client.Advice {
 	words := []string{s.Volume, "--" + string(s.Kind)}
 	add := func(wanted bool, more ...string) {
 		if wanted {
@@ -102,14 +102,34 @@ func CreateCommand(s *client.Share) client.Advice {
 	return finding.Run("share create", words...)
 }
 
-// Dormant tells the operator how to serve a dormant share. The volume may lack what the share's clients have seen last. So an
-// NFS share gets a new serial, by which a forgotten mount fails instead of continuing. A disk must keep its serial, because
-// VMFS and multipath find it by that.
-func Dormant(s *client.Share) client.Advice {
-	revived := *s
-	if s.Kind == client.ShareNFS {
-		revived.Serial = ""
+// WasDormant is the Reason in the report of a removal that has forgotten a dormant share. Servers of 0.5.0 send the same text.
+const WasDormant = "it was dormant"
+
+// Removed tells the operator how to bring back the share that a removal has reported.
+func Removed(s *client.ShareStatus) client.Advice {
+	if s.Reason == WasDormant {
+		return finding.Advise("the share was dormant; %v", revive(&s.Share))
 	}
-	return finding.Advise("the volume has a dormant share (%s); once no other site serves it, and all its clients have unmounted and logged out, type: %v",
-		Summary(s), CreateCommand(&revived))
+	return finding.Advise("to create the same share again: %v", createCommand(&s.Share))
+}
+
+// Dormant tells the operator how to serve a dormant share.
+func Dormant(s *client.Share) client.Advice {
+	return finding.Advise("the volume has a dormant share (%s); %v", Summary(s), revive(s))
+}
+
+// revive advises the command that creates a dormant share. The volume may lack what the share's clients have seen last. So an
+// NFS share gets a new serial, by which a forgotten mount fails instead of continuing. A disk keeps its serial and target,
+// because scripts run the command and then log in to the old target. Nothing fences the other site, so the text says when that is safe.
+//
+// Scripts cut out everything from "share create" to the end of the line, so those words must appear only in the final command.
+func revive(s *client.Share) client.Advice {
+	if s.Kind == client.ShareNFS {
+		renewed := *s
+		renewed.Serial = ""
+		return finding.Advise("once no other site serves it, and all its clients have unmounted and logged out, type: %v", createCommand(&renewed))
+	}
+	const stopped = "all its clients and the other site's gateways are stopped"
+	return finding.Advise("the following command is safe only if %s (unreachable is not stopped), and those gateways stay stopped until their share is dormant; "+
+		"otherwise leave out --serial and --target, and use another --address; type: %v", stopped, finding.Asserting(stopped, createCommand(s)))
 }

@@ -152,7 +152,8 @@ func shareRemoveCommand() *cli.Command {
 an outage. Returns when the gateway has let go of the volume, which keeps its data.
 Prints the command that creates the same share again.
 
-For a restored volume, it forgets the dormant share that "blockrepl share list" shows.
+For a restored volume, it forgets the dormant share that "blockrepl share list" shows. The
+printed command then gives an NFS share a new serial.
 
 EXAMPLES:
    blockrepl share remove files
@@ -225,7 +226,7 @@ func shareRemove(c *cli.Context, a *client.Client) error {
 	return command(c, a.RemoveShare, c.Args().First(), q, &r, func(w io.Writer) {
 		fmt.Fprintf(w, "share %s (%s) %s removed; the volume keeps its data\n", r.Volume, sharetext.Summary(&r.Share), would(c, "is", "would be"))
 		if !q.DryRun && !sharespec.IsForNodes(&r.Share) { // the CSI driver creates such a share by itself
-			fmt.Fprintln(w, "to create the same share again: "+sharetext.CreateCommand(&r.Share).Text)
+			fmt.Fprintln(w, sharetext.Removed(&r.ShareStatus).Text)
 		}
 	})
 }

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"net/netip"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -59,6 +60,49 @@ func TestActivationOfAStandbyMakesTheSourcesShareDormant(t *testing.T) {
 		o.do("backup activate vm1 --accept-loss", 0, create)
 		o.do(create, 0, "is created")
 	})
+}
+
+// Bug: the hint for a disk offered no safe way beside an unreachable site, and a removal printed an NFS share's old serial.
+func TestHintForADormantShareSuitsScriptsAndOperators(t *testing.T) {
+	for kind, flags := range map[string]string{
+		"nfs":   " --nfs --address 10.0.0.200/24 --allow 10.0.0.0/24",
+		"iscsi": asISCSI,
+		"nvme":  " --nvme --address 10.0.0.202/24 --initiator nqn.2026-01.com.example:a",
+	} {
+		t.Run(kind, func(t *testing.T) {
+			atCluster(t, func(o operator) {
+				o.FakeGateways()
+				o.do("volume create vm1 16MiB", 0, "")
+				o.do("share create vm1"+flags, 0, "")
+				old, err := o.Operator(0).Share(o.T.Context(), "vm1")
+				o.Must(nil, err)
+				want := createLineIn(o.T, o.do("share remove vm1", 0, "--serial "+old.Serial))
+				identity := regexp.MustCompile(` --(serial|target) \S+`)
+				if kind == "nfs" {
+					want = identity.ReplaceAllString(want, "")
+				}
+				o.Servers[0].Shares().Remember(o.Servers[0].Volume("vm1").UUID(), &old.Share)
+				o.settle()
+
+				for _, line := range []string{"share list", "volume show vm1", "share remove vm1"} {
+					out := o.do(line, 0, "dormant")
+					if createLineIn(o.T, out) != want || strings.Count(out, "share create") != 1 {
+						o.T.Errorf("%s: want only the command %q in:\n%s", line, want, out)
+					}
+					if kind != "nfs" {
+						wantAll(o.T, out, "--target "+old.Target, "only if all its clients and the other site's gateways are stopped",
+							"unreachable is not stopped", "otherwise leave out --serial and --target, and use another --address")
+					}
+				}
+
+				o.do(strings.Replace(identity.ReplaceAllString(want, ""), old.Address.String(), "10.0.0.210/24", 1), 0, "is created")
+				got, err := o.Operator(0).Share(o.T.Context(), "vm1")
+				if err != nil || got.Serial == old.Serial || kind != "nfs" && got.Target == old.Target {
+					o.T.Errorf("got %s, %s and %v, want a new serial and target", got.Serial, got.Target, err)
+				}
+			})
+		})
+	}
 }
 
 // Bug: serials that differed only in their last digits gave an initiator two disks with one WWN.
