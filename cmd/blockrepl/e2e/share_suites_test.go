@@ -23,8 +23,10 @@ var fileSuites = []fileSuite{
 	{name: "fio-buffered", command: verifyingFio + " --ioengine=psync"},
 	{name: "fio-mapped", command: verifyingFio + " --ioengine=mmap"},
 	{name: "dbench", renames: true, command: "dbench -c $SUITES/usr/share/dbench/client.txt -D . -t 10 1"},
-	{name: "stress-ng", renames: true, command: "stress-ng --temp-path . --verify --timeout 10 --hdd 1 --hdd-bytes 4M --seek 1 --seek-size 4M " +
-		"--fallocate 1 --fallocate-bytes 4M --flock 1 --rename 1 --dentry 1 --dentries 64"},
+	// stress-ng ends by counts, because the signal of its timeout fails an open that is waiting out a grace period.
+	{name: "stress-ng", renames: true, command: "stress-ng --temp-path . --verify --hdd 1 --hdd-bytes 4M --hdd-ops 256 " +
+		"--seek 1 --seek-size 4M --seek-ops 200 --fallocate 1 --fallocate-bytes 4M --fallocate-ops 2 --flock 1 --flock-ops 50 " +
+		"--rename 1 --rename-ops 100 --dentry 1 --dentries 64 --dentry-ops 128"},
 }
 
 // suiteComplaint matches the wrong results that dbench and stress-ng print without failing.
