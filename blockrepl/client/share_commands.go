@@ -42,8 +42,8 @@ type CreateShareRequest struct {
 	Serial string `json:"serial,omitempty"`
 	Target string `json:"target,omitempty"`
 	// ClientsStopped says that the clients of the earlier share with this Serial or Target have unmounted it. It is needed
-	// if that share was removed under its clients, and the data differs now. For a dormant share it omits a warning,
-	// and a disk needs it while any host tries to connect. Servers before 0.6.0 reject the field.
+	// if that share was removed under its clients, and the data differs now. Otherwise it omits a warning,
+	// and a dormant disk needs it while any host tries to connect. Servers before 0.6.0 reject the field.
 	ClientsStopped bool `json:"clients_stopped,omitempty"`
 	// NoWait returns once the cluster has stored the share. Otherwise the server waits until a gateway serves the share,
 	// and removes the share again if none does.

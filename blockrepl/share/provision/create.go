@@ -51,7 +51,7 @@ type creation struct {
 	planned sharemeta.ShareDefinition
 	dormant *client.Share // the dormant share that the new one has replaced, or nil
 	formats bool          // the volume was all zeroes, and a gateway makes a file system in it
-	risk    string        // the warning about the clients of an earlier share, or ""
+	risk    risk          // from the clients of an earlier share
 }
 
 // Create gives a volume a share. It returns a *replica.ElsewhereError unless this server is the volume's master.
@@ -82,18 +82,26 @@ func (s *Service) Create(ctx context.Context, v *volume.Volume, q client.CreateS
 		if err := c.listenForSessions(ctx, &r.ShareStatus); err != nil {
 			return r, err
 		}
-		if c.risk != "" {
-			r.Warnings = append(r.Warnings, c.risk)
+		if c.risk.why != "" {
+			r.Warnings = append(r.Warnings, c.risk.warning())
 		}
 		if q.DryRun {
 			return r, nil
 		}
 		if r.Already, err = c.store(ctx); err != nil {
-			return r, err
+			return r, c.withRisk(err)
 		}
 	}
 	r.ShareStatus, err = c.await(ctx, !r.Already)
-	return r, err
+	return r, c.withRisk(err)
+}
+
+// withRisk adds the warning about earlier clients to an error. A repeated command may not warn, because reserve forgets them.
+func (c *creation) withRisk(err error) error {
+	if err == nil || c.risk.why == "" {
+		return err
+	}
+	return fmt.Errorf("%w; also, %s", err, c.risk.warning())
 }
 
 // plan derives the share's definition from this server's directory, and refuses a conflict with another share. It
@@ -304,7 +312,7 @@ func (c *creation) reserve(ctx context.Context, round *dirsync.Round[sharemeta.S
 	if err := cmp.Or(c.checkProject(ctx), c.checkRivals(ctx), c.v.CheckConsistent(), checkUnused(ctx, c.v)); err != nil {
 		return err
 	}
-	if err := c.settleStranded(ctx, c.v.UUID(), &c.planned, c.q.ClientsStopped || c.risk != "", c.q.NoMajority); err != nil {
+	if err := c.settleStranded(ctx, c.v.UUID(), &c.planned, c.q.ClientsStopped || c.risk.why != "", c.q.NoMajority); err != nil {
 		return err
 	}
 	return c.checkStranded(ctx, c.v, &c.planned)

@@ -155,7 +155,7 @@ func (a *amendment) review(ctx context.Context, share client.Share) (risks []str
 func (a *amendment) addStranded(status *client.ShareStatus) {
 	for _, entry := range sharemeta.AllStranded(a.dir.Metadata()) {
 		for _, share := range entry.Shares {
-			if entry.Volume == a.id && share.ReconnectsTo(&a.was) {
+			if entry.Volume == a.id && !share.Idle && share.ReconnectsTo(&a.was) {
 				status.AwaitedClients = append(status.AwaitedClients, share.Clients...)
 				status.ClientsUnknown = len(status.AwaitedClients) == 0
 			}

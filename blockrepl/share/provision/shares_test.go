@@ -196,3 +196,17 @@ func TestFailedCreationThatLeavesAFileSystemIsIncomplete(t *testing.T) {
 		want("the volume had a file system", client.OutcomeRefused)
 	})
 }
+
+func TestFailedCreationStillWarnsOfEarlierClients(t *testing.T) {
+	withVolumes(t, func(t *testing.T, c *servertest.Cluster, g *servertest.Gateways) {
+		ctx, a := t.Context(), c.Operator(0)
+		same := atAddress
+		same.Serial = strings.Repeat("1", 32)
+		c.Must(a.CreateShare(ctx, "v0", same))
+		c.Must(a.DeleteShare(ctx, "v0", client.RemoveShareRequest{}))
+		g.Fail("it cannot mount")
+		if _, err := a.CreateShare(ctx, "v1", same); !client.IsRefusal(err) || !strings.Contains(err.Error(), "can corrupt") {
+			t.Errorf("got %v, want a refusal with the warning", err)
+		}
+	})
+}

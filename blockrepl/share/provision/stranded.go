@@ -18,51 +18,76 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the commands that withdraw a share, or bring one back. Does: remembers the clients that were left waiting,
-// and keeps them from continuing on other data. Goes to: the directory, a warning, or a refusal.
+// Comes from: the commands that withdraw a share, or bring one back. Does: remembers each withdrawn share,
+// and keeps its clients from continuing on other data. Goes to: the directory, a warning, or a refusal.
 
-// noteStranded stores whether a share that is about to be withdrawn leaves clients waiting. Every error is a refusal.
+// evidence says how much suggests that an earlier share still has clients.
+type evidence int
+
+const (
+	noClientsSeen evidence = iota + 1 // a suspended client loses its connection, and then looks as if it had left
+	clientsUnknown
+	clientsSeen
+)
+
+// risk says why the clients of an earlier share could continue on other data. It is zero if they could not.
+type risk struct {
+	why      string
+	evidence evidence
+}
+
+func (r risk) warning() string {
+	return r.why + "; a client that continues with its cache can corrupt the data, so unmount and log out now on every client that still has the old share, or restart it"
+}
+
+// noteStranded remembers a share that is about to be withdrawn, with the clients that it leaves waiting. Every error is a refusal.
 func (s *Service) noteStranded(ctx context.Context, id record.VolumeID, status *client.ShareStatus, force bool) error {
-	clients := slices.Concat(status.Clients, status.AwaitedClients)
-	strands := len(clients) > 0 || status.ClientsUnknown
-	// The CSI driver never uses a serial again. And only a served share shows that earlier clients have left.
-	if sharespec.IsForNodes(&status.Share) || !strands && status.State != client.ShareServed {
-		return nil
-	}
 	return s.storeStranded(ctx, force, sharemeta.EditStranded(s.dir.Metadata(), id, func(list []sharemeta.StrandedShare) []sharemeta.StrandedShare {
-		list = slices.DeleteFunc(list, func(was sharemeta.StrandedShare) bool { return was.Serial == status.Serial })
-		if !strands {
-			return list
-		}
-		return append(list, sharemeta.StrandedShare{Serial: status.Serial, Target: status.Target, Clients: clients[:min(len(clients), sharemeta.StrandedClientsMax)]})
+		return addWithdrawn(list, status)
 	}))
 }
 
-// reviewEarlierClients returns a warning or a refusal if the clients of an earlier share could continue on other data.
+// addWithdrawn adds a share to its volume's list. status is zero if the volume has no share.
+func addWithdrawn(list []sharemeta.StrandedShare, status *client.ShareStatus) []sharemeta.StrandedShare {
+	if status.Serial == "" || sharespec.IsForNodes(&status.Share) { // the CSI driver never uses a serial again
+		return list
+	}
+	clients := slices.Concat(status.Clients, status.AwaitedClients)
+	share := sharemeta.StrandedShare{
+		Serial: status.Serial, Target: status.Target,
+		Clients: clients[:min(len(clients), sharemeta.StrandedClientsMax)], Idle: len(clients) == 0 && !status.ClientsUnknown,
+	}
+	same := func(was sharemeta.StrandedShare) bool {
+		return was.Serial == share.Serial && was.Target == share.Target
+	}
+	if share.Idle && status.State != client.ShareServed && slices.ContainsFunc(list, same) {
+		return list // only a served share shows that earlier clients have left
+	}
+	return append(slices.DeleteFunc(list, same), share)
+}
+
+// reviewEarlierClients returns a risk to warn of, or a refusal, if the clients of an earlier share could continue on other data.
 //
 // Callers from before 0.6.0 cannot say that the clients have stopped. So a creation is refused only if this cluster has cut known
-// clients off. After a warning, as for a dormant share, listenForSessions may yet find a client.
-func (c *creation) reviewEarlierClients(ctx context.Context) (warning string, err error) {
-	const advice = "; a client that continues with its cache can corrupt the data, so unmount and log out now on every client that still has the old share, or restart it"
+// clients off, whereas a start is refused at any risk. After a warning, listenForSessions may yet find a client.
+func (c *creation) reviewEarlierClients(ctx context.Context) (risk, error) {
 	if c.q.ClientsStopped {
-		return "", nil
+		return risk{}, nil
 	}
 	dormant := sharemeta.DormantIn(c.dir.Metadata(), c.v.UUID())
-	why, known, err := c.findStranded(ctx, c.v, &c.planned)
+	found, err := c.findStranded(ctx, c.v, &c.planned)
 	switch {
 	case err != nil:
-		return "", err
-	case known, why != "" && c.planned.Stopped:
-		return "", errOtherData(why)
+		return risk{}, err
+	case found.evidence == clientsSeen, found.why != "" && c.planned.Stopped:
+		return risk{}, errOtherData(found.why)
 	case dormant != nil && (sharemeta.StrandedShare{Serial: dormant.Serial, Target: dormant.Target}).ReconnectsTo(&c.planned):
-		why = "clients of the dormant share reconnect by themselves, and the volume may lack their last writes"
-	case why == "":
-		if copied, err := c.copiesDormantDisk(ctx); !copied {
-			return "", err
-		}
-		why = "clients of another volume's dormant share reconnect to this target by themselves"
+		return risk{"clients of the dormant share reconnect by themselves, and the volume may lack their last writes", clientsUnknown}, nil
 	}
-	return why + advice, nil
+	if copied, err := c.copiesDormantDisk(ctx); !copied {
+		return found, err
+	}
+	return risk{"clients of another volume's dormant share reconnect to this target by themselves", clientsUnknown}, nil
 }
 
 // copiesDormantDisk reports whether the share takes the target of any dormant share, as a clone may. A volume that a gateway has
@@ -81,10 +106,11 @@ func isGateway(e writers.Entry) bool {
 	return ok
 }
 
-// listenForSessions refuses a disk that has got a warning about earlier clients, if a client is trying to reach it. The warning
+// listenForSessions refuses a disk whose earlier clients are unknown, if a client is trying to reach it. The warning
 // stays otherwise, because a suspended client is silent. A dry run does not listen, because that announces the address.
+// Nor does a creation after an orderly removal, because a monitor of the port would make a harmless script fail.
 func (c *creation) listenForSessions(ctx context.Context, status *client.ShareStatus) error {
-	if c.risk == "" || c.planned.Kind == client.ShareNFS || c.q.DryRun {
+	if c.risk.evidence != clientsUnknown || c.planned.Kind == client.ShareNFS || c.q.DryRun {
 		return nil
 	}
 	caller, err := c.Gateways.Listen(ctx, status.Share, status.Gateways)
@@ -92,18 +118,18 @@ func (c *creation) listenForSessions(ctx context.Context, status *client.ShareSt
 		return errOtherData(fmt.Sprintf("clients such as %s still try to reach the earlier share (unless that host only monitors the port, or has restarted)", caller))
 	}
 	if err != nil {
-		c.risk += fmt.Sprintf("; no gateway could listen for such clients (%v)", err)
+		c.risk.why += fmt.Sprintf("; no gateway could listen for such clients (%v)", err)
 	}
 	return nil
 }
 
 // checkStranded refuses to serve v as the share d if waiting clients would find other data there than they have left.
 func (s *Service) checkStranded(ctx context.Context, v *volume.Volume, d *sharemeta.ShareDefinition) error {
-	why, _, err := s.findStranded(ctx, v, d)
-	if why == "" {
+	found, err := s.findStranded(ctx, v, d)
+	if found.why == "" {
 		return err
 	}
-	return errOtherData(why)
+	return errOtherData(found.why)
 }
 
 func errOtherData(why string) error {
@@ -111,43 +137,45 @@ func errOtherData(why string) error {
 	return fault.Because(client.CauseNeedsOverride, fault.WithFlagAdvice(err, "then add --clients-stopped"))
 }
 
-// findStranded calls whyDataDiffers for v, of which this server must be the master.
-func (s *Service) findStranded(ctx context.Context, v *volume.Volume, d *sharemeta.ShareDefinition) (why string, known bool, err error) {
+// findStranded calls worstRisk for v, of which this server must be the master.
+func (s *Service) findStranded(ctx context.Context, v *volume.Volume, d *sharemeta.ShareDefinition) (risk, error) {
 	clients, err := v.ClientMap(ctx)
-	if err == nil {
-		why, known = whyDataDiffers(sharemeta.AllStranded(s.dir.Metadata()), v.UUID(), d, &clients)
+	if err != nil {
+		return risk{}, err
 	}
-	return why, known, err
+	return worstRisk(sharemeta.AllStranded(s.dir.Metadata()), v.UUID(), d, &clients), nil
 }
 
-// whyDataDiffers returns "" if all stranded clients of the share d would find their data on the volume id. known is false if
-// the share may have had no clients at all.
-func whyDataDiffers(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) (why string, known bool) {
+// worstRisk returns the risk with the most evidence, or zero if all earlier clients of the share d would find their data on the volume id.
+func worstRisk(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) (worst risk) {
 	// A rollback and a standby's follower attach as any other writer does.
 	rewritten := slices.ContainsFunc(clients.Entries, isGateway) && !isGateway(clients.Rival("", false))
-	if rewritten && d.Stopped { // a suspended client loses its connection, so the stop may have seen no trace of it
-		why = "clients that are suspended or cut off may still have the share, and the volume has changed since they used it"
+	if d.Stopped { // the stop's entry may be missing, because servers of 0.5.0 count towards its majority but drop it
+		all = append(slices.Clip(all), sharemeta.Stranded{Volume: id, Shares: []sharemeta.StrandedShare{{Serial: d.Serial, Idle: true}}})
 	}
 	for _, entry := range all {
 		for _, share := range entry.Shares {
+			who, evidence := clientsOf(share)
 			switch {
-			case !share.ReconnectsTo(d):
-				continue
+			case !share.ReconnectsTo(d) || evidence <= worst.evidence:
 			case entry.Volume != id: // name nothing of a volume that the sender may not see
-				why = "clients may still wait for another volume's share with this serial or target"
-			case !rewritten && !share.Replaced:
-				continue
-			case len(share.Clients) == 0:
-				why = "clients may still wait for the share, and the volume has changed since they used it"
-			default:
-				why = fmt.Sprintf("clients such as %s may still wait for the share, and the volume has changed since they used it", someAddresses(share.Clients))
-			}
-			if len(share.Clients) > 0 {
-				return why, true
+				worst = risk{"clients may still wait for another volume's share with this serial or target", evidence}
+			case rewritten || share.Replaced:
+				worst = risk{who + " may still wait for the share, and the volume has changed since they used it", evidence}
 			}
 		}
 	}
-	return why, false
+	return worst
+}
+
+func clientsOf(share sharemeta.StrandedShare) (who string, _ evidence) {
+	switch {
+	case len(share.Clients) > 0:
+		return "clients such as " + someAddresses(share.Clients), clientsSeen
+	case share.Idle:
+		return "clients that are suspended or cut off", noClientsSeen
+	}
+	return "clients", clientsUnknown
 }
 
 // settleStranded notes that the volume id is about to be served as the share d. With forget it drops the clients

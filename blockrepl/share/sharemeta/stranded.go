@@ -12,13 +12,13 @@ import (
 
 const (
 	strandedKind = "share_stranded"
-	// strandedMax bounds the shares in an entry, which forgets the oldest.
+	// strandedMax bounds the shares in an entry, which forgets the oldest idle one, or else the oldest.
 	strandedMax = 8
 	// StrandedClientsMax bounds the clients that are named for each share.
 	StrandedClientsMax = 5
 )
 
-// Stranded is the entry with those shares of a volume that were withdrawn while they had clients. Such a client keeps its
+// Stranded is the entry with the shares of a volume that were withdrawn. A client that still has such a share keeps its
 // cache, and reconnects to any share with the same identity. Servers of 0.5.0 ignore the entry.
 type Stranded struct {
 	Volume  record.VolumeID `json:"id"`
@@ -30,7 +30,9 @@ type Stranded struct {
 type StrandedShare struct {
 	Serial  string       `json:"serial"`
 	Target  string       `json:"target,omitempty"`
-	Clients []netip.Addr `json:"clients,omitempty"` // some of them; none if they were unknown
+	Clients []netip.Addr `json:"clients,omitempty"` // some of them; none if they were unknown, or if Idle
+	// Idle is set if no client was connected or awaited. One that was suspended or cut off earlier may still have the share.
+	Idle bool `json:"idle,omitempty"`
 	// Replaced is set if the volume has had a share with another identity since, whose clients may have written.
 	Replaced bool `json:"replaced,omitempty"`
 }
@@ -81,6 +83,10 @@ func EditStranded(t *directory.Metadata, id record.VolumeID, edit func([]Strande
 	if len(list)+len(was.Shares) == 0 || directory.CompareEncoded(list, was.Shares) == 0 {
 		return nil
 	}
+	for len(list) > strandedMax {
+		i := max(0, slices.IndexFunc(list[:len(list)-1], func(s StrandedShare) bool { return s.Idle })) // the newest always stays
+		list = slices.Delete(list, i, i+1)
+	}
 	version := max(was.Version, ballotFloor(t, &Share{Volume: id})) + 1
-	return []directory.Entry{directory.EntryOf(Stranded{Volume: id, Version: version, Shares: list[max(0, len(list)-strandedMax):]})}
+	return []directory.Entry{directory.EntryOf(Stranded{Volume: id, Version: version, Shares: list})}
 }

@@ -38,3 +38,22 @@ func TestStoredStrandedClientsAreReadAndBounded(t *testing.T) {
 		t.Errorf("got %+v, want the newest %d", got, strandedMax)
 	}
 }
+
+func TestIdleSharesAreForgottenFirst(t *testing.T) {
+	for idleFrom, want := range map[int]string{1: "02345678", strandedMax: "12345678"} {
+		entries := EditStranded(&directory.Metadata{}, record.VolumeID{1}, func(list []StrandedShare) []StrandedShare {
+			for i := range strandedMax + 1 {
+				list = append(list, StrandedShare{Serial: fmt.Sprint(i), Idle: i >= idleFrom})
+			}
+			return list
+		})
+		metadata, _ := new(directory.Metadata).Merge(entries...)
+		var got string
+		for _, share := range AllStranded(metadata)[0].Shares {
+			got += share.Serial
+		}
+		if got != want {
+			t.Errorf("idle from %d: got the serials %s, want %s", idleFrom, got, want)
+		}
+	}
+}

@@ -43,6 +43,7 @@ type gateways struct {
 	served   map[string]*servedShare
 	count    uint64
 	stranger bool       // a foreign host answers at every share's address
+	asleep   bool       // the client of every share has lost its connection
 	caller   netip.Addr // a forgotten session that tries to reach every share
 }
 
@@ -436,7 +437,7 @@ func (h *holding) Silence() error {
 }
 
 func (h *holding) Connections() ([]gateway.Connection, error) {
-	if guarded(h.gateways, h.isReached) {
+	if guarded(h.gateways, func() bool { return h.isReached() && !h.asleep }) {
 		return []gateway.Connection{shareClient}, nil
 	}
 	return nil, nil

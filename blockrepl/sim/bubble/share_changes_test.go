@@ -54,6 +54,44 @@ func TestWaitingClientOfAShareMeetsOnlyItsOwnData(t *testing.T) {
 	})
 }
 
+// Bug: a client that was suspended before `share remove` continued on other data without a warning.
+func TestShareWithoutConnectionsMayHaveASuspendedClient(t *testing.T) {
+	withShare(t, "a,b,c", func(g *gateways) {
+		serial, target := " --serial "+g.exported().Serial, " --target "+g.exported().Target
+		create := createShareLine("files")
+		wantWarning := func(line string, want bool) {
+			if a := g.mustRun("b", line); strings.Contains(a.stdout+a.stderr, "can corrupt") != want {
+				g.errorf("%s: got %+v, want a warning: %t", line, a, want)
+			}
+		}
+		withdraw := func(verb string) {
+			time.Sleep(time.Minute)
+			g.mustRun("b", "share "+verb+" files")
+			g.with(func() { clear(g.served) })
+		}
+		g.mustRun("b", "snapshot create files@old")
+		g.mustRun("b", "volume clone files@old copy")
+		g.with(func() { g.asleep = true })
+		withdraw("remove")
+		wantWarning(create+serial+" --dry-run", false)
+		wantWarning(createShareLine("copy")+serial+" --dry-run", true)
+
+		g.mustRun("b", "snapshot rollback files@old --yes")
+		wantWarning(create+" --dry-run", false)
+		wantWarning(create+target+" --dry-run", true)
+		wantWarning(create+serial+" --clients-stopped --dry-run", false)
+		g.with(func() { g.caller = netip.MustParseAddr("10.0.0.77") }) // a monitor of the port must not fail a script
+		wantWarning(create+serial, true)
+
+		withdraw("stop")
+		g.mustRun("b", "share start files --dry-run")
+		g.mustRun("b", "snapshot rollback files@old --yes")
+		g.wantRefusal("share start files", "suspended")
+		withdraw("remove")
+		wantWarning(create+serial+" --dry-run", true)
+	})
+}
+
 // Bug: a forgotten session continued on a dormant share, or on a clone with its target.
 func TestDormantDiskIsRefusedWhileASessionTriesToReachIt(t *testing.T) {
 	withShare(t, "a,b,c", func(g *gateways) {

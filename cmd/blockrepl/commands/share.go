@@ -62,10 +62,10 @@ zeroes; the gateway then formats it. No server may still run release 0.4.0.
 
 --serial and --target give the share the identity of an earlier one, so that the clients of that
 share recognize their disk or their files. Never let a client reach two shares with one serial.
-If that share was removed under its clients, and the data differs now, as after a rollback,
-unmount and log out on those clients, and then add --clients-stopped. Stop the clients of a
-dormant share first too; without that flag, the command warns about them. For iSCSI and NVMe it
-also listens for 20 seconds, and is refused if a client tries to connect.
+If the data differs now, as after a rollback, unmount and log out on those clients, and then add
+--clients-stopped. Without that flag, the command is refused if the share was removed under its
+clients, and warns otherwise. Stop the clients of a dormant share first too. For a dormant iSCSI
+or NVMe share, the command listens for 20 seconds, and is refused if a client tries to connect.
 
 EXAMPLES:
    blockrepl share create files --nfs --address 10.0.0.200/24 --allow 10.0.0.0/24
