@@ -22,7 +22,8 @@ const verifyingFio = "fio --name=verify --rw=randwrite --bsrange=4k-128k --size=
 var fileSuites = []fileSuite{
 	{name: "fio-buffered", command: verifyingFio + " --ioengine=psync"},
 	{name: "fio-mapped", command: verifyingFio + " --ioengine=mmap"},
-	{name: "dbench", renames: true, command: "dbench -c $SUITES/usr/share/dbench/client.txt -D . -t 10 1"},
+	// dbench cleans up without closing its files. NFS renames those to .nfs*, and dbench may then fail to remove these names too.
+	{name: "dbench", renames: true, command: "dbench --skip-cleanup -c $SUITES/usr/share/dbench/client.txt -D . -t 10 1 && rm -r clients"},
 	// stress-ng ends by counts, because the signal of its timeout fails an open that is waiting out a grace period.
 	{name: "stress-ng", renames: true, command: "stress-ng --temp-path . --verify --hdd 1 --hdd-bytes 4M --hdd-ops 256 " +
 		"--seek 1 --seek-size 4M --seek-ops 200 --fallocate 1 --fallocate-bytes 4M --fallocate-ops 2 --flock 1 --flock-ops 50 " +
