@@ -105,15 +105,15 @@ func (s *Service) Move(ctx context.Context, id record.VolumeID, to string, dryRu
 	var origin string
 	if to == "" && !dryRun {
 		// The request may be repeated after it has taken effect. Without a target it would then move the share again.
-		choice, err := s.beginMove(ctx, moveRequest{Volume: id, DryRun: true})
+		choice, err := s.beginMove(ctx, moveRequest{Volume: id, DryRun: true}, false)
 		if err != nil {
 			return choice.Before, err
 		}
 		q.To = choice.To
 		origin = choice.Before.Gateway
 	}
-	for {
-		plan, err := s.beginMove(ctx, q)
+	for begun := false; ; begun = true {
+		plan, err := s.beginMove(ctx, q, begun)
 		before := plan.Before
 		if err != nil || plan.To == before.Gateway && (dryRun || before.State == client.ShareServed) {
 			return before, err
@@ -144,9 +144,10 @@ func obstacleOf(status *client.ShareStatus, name string) string {
 	return cmp.Or(status.Gateways[i].Obstacle, "its log says why")
 }
 
-// beginMove has the master begin a move. It waits through a failover of the volume.
-func (s *Service) beginMove(ctx context.Context, q moveRequest) (moveReply, error) {
-	unsure := false // a master may have begun the move
+// beginMove has the master begin a move. It waits through a failover of the volume. begun says that a master has accepted
+// an earlier request. No error is a refusal then, because the holder may have got that master's order.
+func (s *Service) beginMove(ctx context.Context, q moveRequest, begun bool) (moveReply, error) {
+	unsure := begun // a master may have begun the move
 	for began := s.host.Monotonic(); ; {
 		reply, err := moveRoute.Within(callTimeout).Call(ctx, s.host.Relay, s.masterOf(q.Volume), q)
 		if err != nil {
@@ -158,7 +159,7 @@ func (s *Service) beginMove(ctx context.Context, q moveRequest) (moveReply, erro
 			return reply, nil
 		case reply.Again && s.host.Monotonic()-began < masterWait && clock.Sleep(ctx, pollEvery):
 		case unsure:
-			return reply, fmt.Errorf("%w: %s", replica.ErrUnknown, reply.Refusal)
+			return reply, fmt.Errorf("%w: the share may have begun to move, but %s", replica.ErrUnknown, reply.Refusal)
 		case reply.Again:
 			return reply, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: %s", replica.ErrRefused, reply.Refusal))
 		default:

@@ -205,6 +205,29 @@ func TestPlannedMovesOfASharePauseBriefly(t *testing.T) {
 	})
 }
 
+// Bug: the refusal of a repeated request was reported as "nothing has changed", although the first master had ordered the move.
+func TestMoveOfAShareIsNotRefusedOnceItHasBegun(t *testing.T) {
+	withShare(t, "a,b,c", func(g *gateways) {
+		g.host("a").process().srv.Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
+			if c.Path != "/peer/gateways/move" {
+				return serve()
+			}
+			wake := g.hosts[0].hang() // so that the holder has not yielded when the next master hears it
+			defer wake()
+			err := serve()
+			g.hosts[2].end(false)
+			g.mustRun("b", "volume promote files --server b")
+			return err
+		})
+		for _, want := range []client.Outcome{client.OutcomeUnknown, client.OutcomeRefused} { // the second command begins nothing
+			_, err := g.host("b").admin().MoveShare(g.ctx, "files", client.MoveShareRequest{To: "c"})
+			if got := client.OutcomeOf(err); got != want || !strings.Contains(err.Error(), `no gateway "c"`) {
+				g.errorf("got the outcome %v of %v, want %v because c is gone", got, err, want)
+			}
+		}
+	})
+}
+
 func TestShareIsRefusedWithEachHostsObstacle(t *testing.T) {
 	withGateways(t, "a,b", func(g *gateways) {
 		g.wantRefusal("share create files --iscsi --address 10.0.0.99/24 --initiator iqn.2026-01.example:vm", "10.0.0.99 is in use")
