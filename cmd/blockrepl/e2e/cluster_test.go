@@ -22,6 +22,7 @@ const volumeName = "vol0"
 // suspend, a peer timeout of one second.
 type setup struct {
 	name        string // of the cluster; "": e2e
+	program     string // that the servers begin with; "": the tested one
 	servers     []string
 	witness     string   // one more server, which votes and holds no data
 	async       string   // one more server with an asynchronous copy
@@ -81,6 +82,7 @@ func newCluster(t *testing.T, o setup) *cluster {
 			continue
 		}
 		s := &server{t: t, id: id, dir: filepath.Join(c.dir, id), conf: filepath.Join(c.dir, id+".toml"), log: filepath.Join(c.dir, id+".log")}
+		s.program = o.program
 		host := "127.0.0.1"
 		if o.host != nil {
 			host = o.host(id)

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -17,6 +18,7 @@ type rig struct {
 	c     *cluster
 	m     *machine
 	disks map[string]string // by server, the directory of its small file system
+	pki   string            // the directory of the certificates
 }
 
 const rigDiskMiB = 3 << 10 // sparse
@@ -42,8 +44,8 @@ func startRigServers(t *testing.T, o setup) *rig {
 		all = append(all, o.witness)
 	}
 	r := &rig{t: t, n: newNetwork(t, all...), disks: map[string]string{}}
-	pki := filepath.Join(t.TempDir(), "pki")
-	cert := []string{"cert", "--dir", pki, "--cluster", "e2e"}
+	r.pki = filepath.Join(t.TempDir(), "pki")
+	cert := []string{"cert", "--dir", r.pki, "--cluster", "e2e"}
 	for _, id := range all {
 		r.disks[id] = smallDisk(t, rigDiskMiB)
 		cert = append(cert, "--server", id+"="+r.n.host(id))
@@ -52,10 +54,17 @@ func startRigServers(t *testing.T, o setup) *rig {
 		r.n.hosts[id] = r.n.subnet + "101"
 		cert = append(cert, "--server", id+"="+r.n.host(id))
 	}
-	wantExit(t, cli(t, cert...), 0)
+	wantExit(t, cliOf(t, cmp.Or(o.program, program), cert...), 0)
 	o.defaults, o.host, o.prefix = true, r.n.host, r.n.prefix
 	o.top = func(*server) string { return "insecure = true\n" } // the admin address
-	o.tables = func(s *server) string { return peerTLS(filepath.Join(pki, "server-"+s.id)) }
+	more := o.tables
+	o.tables = func(s *server) string {
+		tables := peerTLS(filepath.Join(r.pki, "server-"+s.id))
+		if more != nil {
+			tables += more(s)
+		}
+		return tables
+	}
 	if o.data == nil {
 		o.data = func(id string) string { return filepath.Join(r.disks[id], "data") }
 	}

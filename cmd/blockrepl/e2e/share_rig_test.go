@@ -151,11 +151,11 @@ func (r *shareRig) logMachines() {
 	}
 }
 
-// try runs a line that begins with "blockrepl".
+// try runs a line that begins with "blockrepl", with the program that the server runs.
 func (r *shareRig) try(format string, args ...any) outcome {
 	r.t.Helper()
 	line := strings.ReplaceAll(fmt.Sprintf(format, args...), "/root/", r.secrets+"/")
-	return r.admin.command(strings.Fields(line)[1:]...)
+	return r.admin.ownCommand(strings.Fields(line)[1:]...)
 }
 
 // must is like try, but wants the exit status 0, and returns the output.

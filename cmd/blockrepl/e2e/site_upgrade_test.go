@@ -86,13 +86,7 @@ func startSitePair(t *testing.T, program string) *sitePair {
 	p := &sitePair{t: t, rng: newRand(t), store: startS3(t), exports: map[string][]byte{}}
 	site := func(name string) *cluster {
 		archive := func(*server) string { return p.store.table() + "every = \"1s\"\nbases = \"1m\"\n" }
-		c := newCluster(t, setup{name: name, size: "8MiB", onDegraded: "majority", defaults: true, tables: archive})
-		for _, s := range c.servers {
-			s.program = program
-			s.start()
-		}
-		c.awaitHealthy()
-		return c
+		return startCluster(t, setup{name: name, program: program, size: "8MiB", onDegraded: "majority", defaults: true, tables: archive})
 	}
 	p.first = site("east")
 	p.standby = site("west")
@@ -114,8 +108,12 @@ func (p *sitePair) startClient(c *cluster) {
 // ownCommand runs a command at the first server, with the program that this server runs.
 func (c *cluster) ownCommand(args ...string) outcome {
 	c.t.Helper()
-	s := c.servers[0]
-	return cliOf(c.t, cmp.Or(s.program, program), append(args, "--admin", s.admin)...)
+	return c.servers[0].ownCommand(args...)
+}
+
+func (s *server) ownCommand(args ...string) outcome {
+	s.t.Helper()
+	return cliOf(s.t, cmp.Or(s.program, program), append(args, "--admin", s.admin)...)
 }
 
 func (p *sitePair) must(c *cluster, args ...string) {

@@ -1,0 +1,251 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
+)
+
+// TestShareHandoverDuringAWholeUpgrade follows "From 0.5.0" in docs/servers/upgrade.md with one cluster that has disks,
+// projects, snapshots, shares and a standby site. Clients of NBD, NFS and iSCSI verify their writes throughout.
+func TestShareHandoverDuringAWholeUpgrade(t *testing.T) {
+	o := previousSetup(t)
+	inShareRig(t, "new", o, func(rig *shareRig) {
+		for range 2 {
+			rig.bootHost().startGatewayOf(o.program)
+		}
+		rig.m = rig.bootClient(1)
+		r := &takeoverTrial{shareRig: rig, rival: rig.bootClient(2), shares: []string{"files", "vm1"}}
+		r.dir = r.useNFS("64MiB")
+		r.disk = r.useISCSI("64MiB")
+		r.moveTo(r.hosts[0])
+		r.lockAndReserve()
+		file := r.dir + "/blocks"
+		r.m.run("dd if=/dev/zero of=%s bs=%d count=1 conv=fsync", file, blocksLoadBytes)
+		u := prepareWholeUpgrade(rig.rig, o, r.shares...)
+
+		r.m.startLoad(file, blocksLoad)
+		r.m.startLoad(r.disk, blocksLoad)
+		u.restartGateway = func(s *server) {
+			for _, h := range r.hosts {
+				if h.server == s {
+					h.endGateway("TERM")
+					h.startGatewayOf(program)
+				}
+			}
+			r.m.awaitSteps()
+		}
+		(&shareTrial{shareRig: rig}).measure("the upgrade", faultPauseAim, u.upgradeSites)
+		r.m.endLoad(file)
+		r.m.endLoad(r.disk)
+		r.must("blockrepl share set files --lease 10s")
+		r.takeOver(r.hosts[1], func() { r.moveTo(r.hosts[1]) })
+		u.activateAndCompare()
+	})
+}
+
+// TestSitesAreUpgradedWithDisksAndProjects is the same upgrade without shares, and so needs no guest kernel.
+func TestSitesAreUpgradedWithDisksAndProjects(t *testing.T) {
+	o := previousSetup(t)
+	t.Setenv("BLOCKREPL_PROGRAM", program)
+	guesttest.Isolate(t, func() {
+		u := prepareWholeUpgrade(startRigServers(t, o), o)
+		u.upgradeSites()
+		u.activateAndCompare()
+	})
+}
+
+// previousSetup describes servers of the previous release with two disks each.
+func previousSetup(t *testing.T) setup {
+	if os.Getenv("BLOCKREPL_CAMPAIGN") != "1" {
+		t.Skip("it takes minutes; BLOCKREPL_CAMPAIGN=1 runs it")
+	}
+	need(t, "nbdcopy")
+	disks := func(*server) (tables string) {
+		for i := range 2 {
+			tables += fmt.Sprintf("\n[[disk]]\nname = \"d%d\"\npath = %q\n", i, smallDisk(t, rigDiskMiB))
+		}
+		return tables
+	}
+	return setup{name: "e2e", program: releasedProgram(t, previousCommit), size: "8MiB", onDegraded: "majority", defaults: true, tables: disks}
+}
+
+// wholeUpgrade is a sitePair whose first site is a rig. Its archive is a directory, because the rig's servers have networks
+// of their own.
+type wholeUpgrade struct {
+	*sitePair
+	pki            string
+	follow         []string // the command
+	shares         []string
+	restartGateway func(*server)
+	// The previous release has reported these.
+	projects    map[string]client.ProjectDetail
+	definitions []client.Share
+}
+
+// prepareWholeUpgrade adds data, projects and a standby site, all with the previous release. The project shop is created at
+// both sites, and the project office only at the first.
+func prepareWholeUpgrade(r *rig, o setup, shares ...string) *wholeUpgrade {
+	t := r.t
+	o.name = "west"
+	archive, key := "file://"+t.TempDir(), filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(key, fmt.Appendf(nil, "%064x\n", 7), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	u := &wholeUpgrade{
+		sitePair: &sitePair{t: t, rng: newRand(t), first: r.c, standby: startCluster(t, o), exports: map[string][]byte{}},
+		pki:      r.pki, follow: []string{"backup", "follow", archive, "--key", key}, shares: shares, restartGateway: func(*server) {},
+	}
+	for _, c := range u.sites() {
+		u.must(c, "backup", "archive", "set", archive, "key="+key, "every=1s", "bases=1m")
+		u.must(c, "project", "create", "shop", "--volumes", "vol*", "--quota", "1GiB")
+	}
+	// The bandwidth keeps the shares' loads from filling the archive.
+	u.must(u.first, "project", "create", "office", "--volumes", "before,clone,files,vm1", "--quota", "1GiB", "--max-bandwidth", "2MiB")
+	u.projects = map[string]client.ProjectDetail{"shop": u.project(u.first, "shop"), "office": u.project(u.first, "office")}
+	u.definitions = u.definedShares()
+	u.history = newHistory(u.rng, killBlocks)
+	u.startClient(u.first)
+	u.addData("before")
+	u.must(u.standby, u.follow...)
+	u.awaitStandbys()
+	return u
+}
+
+func (u *wholeUpgrade) sites() []*cluster { return []*cluster{u.first, u.standby} }
+
+// upgradeSites takes the manual's steps in their order. The clients never stop.
+func (u *wholeUpgrade) upgradeSites() {
+	for _, c := range u.sites() {
+		for _, s := range c.servers {
+			u.takeSnapshot(c.setup.name + "-" + s.id)
+			u.install(c, s)
+		}
+	}
+	u.must(u.standby, u.follow...)
+	for _, c := range u.sites() {
+		u.must(c, "project", "join", "shop", "--dry-run")
+		u.must(c, "project", "join", "shop")
+		u.must(c, "backup", "archive", "set", "copy_clones=false")
+	}
+	u.must(u.first, "cert", "register", "--dir", u.pki)
+	for _, c := range u.sites() {
+		wantExit(u.t, c.ownCommand("status"), 0, "disk upgrade")
+		wantExit(u.t, c.ownCommand("disk", "upgrade", "--dry-run"), 0, "would move")
+		wantExit(u.t, c.ownCommand("disk", "upgrade"), 0, "the disks are upgraded")
+		c.awaitSlowly("the status asks for no upgrade", func() (bool, string) {
+			out := c.ownCommand("status")
+			return out.code == 0 && !strings.Contains(out.stdout, "disk upgrade"), out.String()
+		})
+		u.load.awaitWrites(u.first, 20, soon)
+	}
+	u.takeSnapshot("after")
+}
+
+// install does what deploy/packages/postinst.sh does, and then waits as the manual says.
+func (u *wholeUpgrade) install(c *cluster, s *server) {
+	u.t.Logf("upgrading %s/%s", c.setup.name, s.id)
+	awaitStatus := func(flags ...string) {
+		c.awaitSlowly("the status of "+s.id+" is good", func() (bool, string) {
+			out := s.command(append([]string{"status"}, flags...)...)
+			return out.code == 0, out.String()
+		})
+	}
+	awaitStatus("--ignore-archive")
+	wantExit(u.t, cli(u.t, "check", "--restart", "--config", s.conf), 0)
+	s.stop(syscall.SIGTERM)
+	s.program = ""
+	s.start()
+	c.awaitDoor(s)
+	u.restartGateway(s)
+	awaitStatus()
+	u.load.awaitWrites(u.first, 20, soon)
+}
+
+// takeSnapshot notes the content of a new snapshot of vol0, which must reach the standby whatever releases the servers run.
+func (u *wholeUpgrade) takeSnapshot(name string) {
+	u.must(u.first, "snapshot", "create", volumeName+"@"+name)
+	export := snapshotExport(name)
+	u.exports[export] = u.mustRead(u.first, export)
+	u.awaitContent(u.standby, export, u.exports[export])
+}
+
+// activateAndCompare switches to the standby site, which must have all data, snapshots, projects and shares.
+func (u *wholeUpgrade) activateAndCompare() {
+	u.compareProjects(u.first)
+	u.compareShares(u.definedShares())
+	wantExit(u.t, u.first.ownCommand("volume", "create", "vol1", "1GiB"), 3, "quota")
+	u.must(u.first, "project", "set", "office", "--max-bandwidth", "off")
+	u.projects["office"] = u.project(u.first, "office")
+	u.must(u.first, "volume", "clone", volumeName+"@before", "clone")
+	u.exports["clone"] = u.exports[snapshotExport("before")]
+	for _, share := range u.shares {
+		u.must(u.first, "share", "stop", share, "--disconnect")
+		u.exports[share] = u.mustRead(u.first, share)
+	}
+	u.awaitExports(u.first)
+	u.awaitStandbys()
+	for _, volume := range append([]string{volumeName}, u.shares...) {
+		u.must(u.first, "volume", "scrub", volume)
+		u.must(u.first, "backup", "verify", volume, "--read-data")
+	}
+
+	u.switchSites(u.first, u.standby)
+	u.compareProjects(u.standby)
+	u.compareShares(answerOf[client.ShareList](u.standby, "share", "list").Dormant)
+	u.load.stop()
+	u.first.finish()
+	u.standby.finish()
+}
+
+func (u *wholeUpgrade) project(c *cluster, name string) client.ProjectDetail {
+	return answerOf[client.ProjectDetail](c, "project", "show", name)
+}
+
+func (u *wholeUpgrade) compareProjects(c *cluster) {
+	for name, want := range u.projects {
+		got := u.project(c, name)
+		if !slices.Contains(append(got.JoinedIDs, got.ID), want.ID) || got.Quota != want.Quota || !slices.Equal(got.Patterns, want.Patterns) {
+			u.t.Errorf("%s has the project %+v, want %+v", c.setup.name, got, want)
+		}
+	}
+}
+
+func (u *wholeUpgrade) definedShares() (shares []client.Share) {
+	for _, status := range answerOf[client.ShareList](u.first, "share", "list").Shares {
+		shares = append(shares, status.Share)
+	}
+	return shares
+}
+
+// compareShares compares what the clients of the shares depend on.
+func (u *wholeUpgrade) compareShares(got []client.Share) {
+	identities := func(shares []client.Share) map[string]string {
+		byVolume := map[string]string{}
+		for _, s := range shares {
+			byVolume[s.Volume] = fmt.Sprintln(s.Kind, s.Address, s.Serial, s.Target, s.Allow, s.Initiators)
+		}
+		return byVolume
+	}
+	if !maps.Equal(identities(got), identities(u.definitions)) {
+		u.t.Errorf("got the shares %+v, want %+v", got, u.definitions)
+	}
+}
+
+// answerOf decodes what a command prints with --json.
+func answerOf[T any](c *cluster, args ...string) (answer T) {
+	c.t.Helper()
+	if out := c.ownCommand(append(args, "--json")...); json.Unmarshal([]byte(out.stdout), &answer) != nil || out.code != 0 {
+		c.t.Fatalf("%s: %v: %v", c.setup.name, args, out)
+	}
+	return answer
+}
