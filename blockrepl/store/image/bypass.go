@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"unsafe"
 
@@ -18,9 +19,32 @@ import (
 
 // bypass chooses the reads that skip the page cache.
 type bypass struct {
-	allowed bool         // the file system suits direct reads
-	last    atomic.Int64 // the offset of the latest large read
+	allowed bool // the file system suits direct reads
+	streams streams
 	misses  atomic.Int64 // counts the large, random reads that were not cached
+}
+
+// streams recognizes sequential readers, also if they take turns.
+type streams struct {
+	mu   sync.Mutex
+	ends [streamsMax]int64 // where the latest read of each stream has ended, the most recent first
+}
+
+// note records a read of [lo, hi), and reports whether it continues a stream. It only has to be near the previous read,
+// because concurrent requests overtake each other. It must continue an older stream exactly, or else many random reads
+// of a small volume would pass.
+func (s *streams) note(lo, hi int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	jump := lo - s.ends[0]
+	i := slices.Index(s.ends[:], lo)
+	continues := i >= 0 || max(jump, -jump) <= streamBytes
+	if i < 0 {
+		i = streamsMax - 1
+	}
+	copy(s.ends[1:], s.ends[:i])
+	s.ends[0] = hi
+	return continues
 }
 
 // bypasses reports whether the read of p at off should skip the page cache, and notes the read.
@@ -29,7 +53,7 @@ func (d *file) bypasses(p []byte, off int64) bool {
 	if !b.allowed || len(p) < bypassLeast || toBlockStart(p) != 0 || len(p)%BlockBytes != 0 || off%BlockBytes != 0 {
 		return false
 	}
-	if jump := off - b.last.Swap(off); max(jump, -jump) <= streamBytes {
+	if b.streams.note(off, off+int64(len(p))) {
 		return false
 	}
 	if some, err := d.anyCached(off, len(p)); some || err != nil {

@@ -59,3 +59,32 @@ func TestNearAndPartlyCachedReadsUseTheCache(t *testing.T) {
 		t.Error("a read of a dirty page would skip the cache")
 	}
 }
+
+// Bug: sequential readers that took turns looked random, and lost their readahead.
+func TestInterleavedStreamsAreRecognized(t *testing.T) {
+	for _, c := range []struct {
+		readers, stride int64
+		want            bool
+	}{{2, bypassLeast, true}, {streamsMax, bypassLeast, true}, {streamsMax + 1, bypassLeast, false}, {2, 2 * bypassLeast, false}} {
+		var s streams
+		for round := range int64(4) {
+			for reader := range c.readers {
+				off := (1+reader)*farApart + round*c.stride
+				if got := s.note(off, off+bypassLeast); got != (c.want && round > 0) {
+					t.Errorf("%+v: read %d of reader %d continues a stream: %v", c, round, reader, got)
+				}
+			}
+		}
+	}
+}
+
+func TestFastStreamDisplacesNoSlowOne(t *testing.T) {
+	d, p := evictedImage(t).osFile(), pageAligned(bypassLeast)
+	d.bypasses(p, 2*farApart)
+	for i := range int64(2 * streamsMax) {
+		d.bypasses(p, i*bypassLeast)
+	}
+	if d.bypasses(p, 2*farApart+bypassLeast) {
+		t.Error("the slow stream would skip the cache")
+	}
+}

@@ -64,6 +64,9 @@ const (
 	bypassLeast = 512 << 10
 	streamBytes = 16 << 20
 	cacheEvery  = 8
+	// streamsMax bounds the interleaved sequential readers that keep their readahead. A further reader, or a random read,
+	// displaces the one that has paused longest.
+	streamsMax = 16
 
 	// scanBuffer is how much HashBlocks and IsZero read at once, in bytes, and thus how long they hold a stripe.
 	scanBuffer = 1 << 20
