@@ -29,10 +29,12 @@ const (
 	checkpointEvery = 5 * time.Second
 )
 
-// The writeback before a checkpoint ends after writeBackStepsMax steps, or once the writes that have arrived meanwhile
-// cost writeBackLagBytes, so that the journal is still trimmed in time. The fsync writes the rest at once.
+// The writeback before a checkpoint ends after writeBackStepsMax steps, after writeBackTimeMax, or once the writes that
+// have arrived meanwhile cost writeBackLagBytes, so that the journal is still trimmed in time. The fsync writes the rest
+// at once.
 const (
 	writeBackStepsMax = 256
+	writeBackTimeMax  = time.Second
 	writeBackLagBytes = checkpointBytes / 2
 )
 
@@ -59,7 +61,7 @@ type Checkpointer struct {
 	dirty   atomic.Int64  // the checkpointCost of what was applied since the last checkpoint began
 	want    atomic.Uint64 // an fsync is requested once this record number is applied; 0 if none is
 
-	calls // measures how long each fsync in Run takes
+	calls // measures how long each fsync in Run takes, including the writeback before it
 }
 
 // Dirtied counts n bytes that were written to the image, and wakes Run if an fsync may be due.
@@ -115,21 +117,19 @@ func (c *Checkpointer) Run() {
 // take takes one checkpoint. Unless that is urgent, it first writes the image back in small steps.
 func (c *Checkpointer) take(urgent bool) error {
 	c.dirty.Store(0) // before the writeback, so that its duration does not make checkpoints rarer
+	c.begin()
+	defer c.end()
 	if !urgent {
 		if err := c.writeBack(); err != nil {
 			return err
 		}
 	}
-	c.begin()
-	defer c.end()
 	return c.syncAndReport()
 }
 
 // writeBack sends scattered writes to the disk a few at a time, so that fsyncs of the journal can pass between them.
 func (c *Checkpointer) writeBack() error {
-	defer c.since.Store(0) // a step that hangs shows in Waits, but no step counts as an fsync
 	for step := 0; step < writeBackStepsMax && !c.hurried(); step++ {
-		c.begin()
 		if more, err := c.img.WriteBackSome(); !more {
 			return err
 		}
@@ -143,7 +143,7 @@ func (c *Checkpointer) hurried() bool {
 	case <-c.quit:
 		return true
 	default:
-		return c.want.Load() != 0 || c.dirty.Load() >= writeBackLagBytes
+		return c.want.Load() != 0 || c.dirty.Load() >= writeBackLagBytes || c.Waits() >= writeBackTimeMax
 	}
 }
 

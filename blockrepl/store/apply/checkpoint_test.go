@@ -2,6 +2,7 @@ package apply
 
 import (
 	"bytes"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -101,6 +102,18 @@ func TestDamagedRecordWithholdsNoCheckpoint(t *testing.T) {
 	}
 }
 
+// scatterWrites leaves several steps of writeback to do.
+func scatterWrites(t *testing.T, img *image.Image) {
+	for i := range int64(256) {
+		if err := img.Apply([]image.Change{{Kind: record.KindWrite, Off: i << 16, Len: 512, Data: make([]byte, 512)}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if more, err := img.WriteBackSome(); !more && err == nil {
+		t.Skip("needs a temporary directory on a disk")
+	}
+}
+
 func TestWriteBackYieldsToACheckpointThatCannotWait(t *testing.T) {
 	for name, event := range map[string]func(*Checkpointer){
 		"nothing":     func(*Checkpointer) {},
@@ -109,20 +122,53 @@ func TestWriteBackYieldsToACheckpointThatCannotWait(t *testing.T) {
 		"a stop":      (*Checkpointer).Close,
 	} {
 		_, c, img := disks(t, newVolume(t), pressed(t, 512))
-		for i := range int64(256) {
-			if err := img.Apply([]image.Change{{Kind: record.KindWrite, Off: i << 16, Len: 512, Data: make([]byte, 512)}}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if more, err := img.WriteBackSome(); !more && err == nil {
-			t.Skip("needs a temporary directory on a disk")
-		}
+		scatterWrites(t, img)
 		event(c)
-		if err := c.writeBack(); err != nil || c.Waits() != 0 {
-			t.Fatalf("after %s: got %v, and a call has been running for %v", name, err, c.Waits())
+		if err := c.writeBack(); err != nil {
+			t.Fatalf("after %s: %v", name, err)
 		}
 		if left, err := img.WriteBackSome(); err != nil || left != (name != "nothing") {
 			t.Errorf("after %s: writes are left: %v, %v", name, left, err)
 		}
+	}
+}
+
+// slowDisk is an image.Guard that delays each call.
+type slowDisk struct{ delay time.Duration }
+
+func (d *slowDisk) Run(f func()) error {
+	time.Sleep(d.delay)
+	return d.Finish(f)
+}
+func (d *slowDisk) Try(f func()) error  { return d.Run(f) }
+func (*slowDisk) Finish(f func()) error { f(); return nil }
+func (*slowDisk) Synced()               {}
+func (*slowDisk) Err() error            { return nil }
+
+// Bug: on a slow disk the writeback took all its steps, and the metric of fsyncs left them out.
+func TestSlowWriteBackIsMeasuredAndEndsInTime(t *testing.T) {
+	for delay, steps := range map[time.Duration]time.Duration{writeBackTimeMax / 2: 2, time.Hour: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			_, c, img := disks(t, newVolume(t), nil)
+			disk := new(slowDisk)
+			img.UseGuard(disk)
+			scatterWrites(t, img)
+			disk.delay = delay
+			var took []time.Duration
+			c.took = func(d time.Duration) { took = append(took, d) }
+			inLastStep := steps*delay - time.Millisecond
+			time.AfterFunc(inLastStep, func() {
+				if got := c.Waits(); got != inLastStep {
+					t.Errorf("the checkpoint has waited for %v, want %v", got, inLastStep)
+				}
+			})
+			began := time.Now()
+			if err := errors.Join(c.take(false), c.take(true)); err != nil {
+				t.Fatal(err)
+			}
+			if all := time.Since(began); took[0]+took[1] != all || took[0]-took[1] != steps*delay {
+				t.Errorf("checkpoints with and without writeback report %v of %v, want a difference of %v", took, all, steps*delay)
+			}
+		})
 	}
 }
