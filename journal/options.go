@@ -45,7 +45,7 @@ type Options struct {
 
 	// LargeBytes is the smallest stored payload that goes to a payload file instead of pebble; 0 means 128
 	// KiB. A negative value disables payload files. The simulator uses small values to exercise them. Any
-	// value but 0 also replaces LendBytes.
+	// value but 0 also replaces LendBytes. A positive value is also the smallest payload that a packed file reflinks.
 	LargeBytes int64
 
 	// logAhead overrides the constant logAhead, in bytes, and makes WAL files in memory allocate ahead too. It is for

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"io"
 	"os"
 	"slices"
 
@@ -15,24 +16,30 @@ import (
 //
 // The packed file has the same bytes either way, so no reader knows of reflinks.
 
+// Reflinker is a Batch.ReflinkFrom without a descriptor. The simulator's images implement it.
+type Reflinker interface {
+	// ReflinkTo makes the bytes of the extent x appear in a packed file, at the offset at.
+	ReflinkTo(packed io.WriterAt, at int64, x record.Extent) error
+}
+
 // paddingTries bounds the search for the length of a padding. One correction may not suffice, because that length can
 // change the size of an index page that follows the padding.
 const paddingTries = 3
 
 // reflinkable reports whether r's payload is whole blocks of an image, and enough of them to be worth an extent.
-func reflinkable(r *record.Record) bool {
-	return r.Kind == record.KindWrite && r.Codec == record.CodecNone && r.Length >= largeBytes &&
+func (p *packs) reflinkable(r *record.Record) bool {
+	return r.Kind == record.KindWrite && r.Codec == record.CodecNone && r.Length >= p.reflinkLeast &&
 		r.Offset%payloadBlock == 0 && r.Length%payloadBlock == 0
 }
 
 // Padding returns an unsealed mark that aligns r's payload for Batch.ReflinkFrom, if the log's next packed records are
 // before, that mark and r. It returns nil if no mark would help. The records need not be sealed.
 func (l *Log) Padding(before []*record.Record, r *record.Record) *record.Record {
-	if !reflinkable(r) || l.beginChange() != nil {
+	p := &l.j.packs
+	if !p.reflinkable(r) || l.beginChange() != nil {
 		return nil
 	}
 	defer l.endChange()
-	p := &l.j.packs
 	f := new(packFile)
 	if n := len(l.packs); n > 0 && p.mayGrow(l.packs[n-1], l.state.beginOffset) {
 		f = l.packs[n-1]
@@ -74,19 +81,27 @@ type gap struct {
 
 // reflink appends r with a payload that shares the blocks of from, and reports whether it could. If not, the caller
 // overwrites whatever part was done, and a full or broken disk fails that write too.
-func (w *packWriter) reflink(r *record.Record, from *os.File) bool {
+func (w *packWriter) reflink(r *record.Record, from io.ReaderAt) bool {
 	at := w.off + int64(len(w.buf)) + record.HeaderSize
-	if from == nil || w.err != nil || !reflinkable(r) || at%payloadBlock != 0 || w.file.Fd() == vfs.InvalidFd {
-		return false
-	}
-	blocks := unix.FileCloneRange{Src_offset: uint64(r.Offset), Src_length: uint64(r.Length), Dest_offset: uint64(at)}
-	if withFd(w.file, func(fd int) error { return cloneRange(fd, from, blocks) }) != nil {
+	if w.err != nil || at%payloadBlock != 0 || !w.share(from, r.Extent(), at) {
 		return false
 	}
 	w.gaps = append(w.gaps, gap{w.off, slices.Concat(w.buf, r.Raw[:record.HeaderSize])})
 	w.buf = w.buf[:0]
 	w.off = at + r.Length
 	return true
+}
+
+// share reflinks the extent x of from, which may be nil, to the offset at. It reports whether it could.
+func (w *packWriter) share(from io.ReaderAt, x record.Extent, at int64) bool {
+	switch from := from.(type) {
+	case Reflinker:
+		return from.ReflinkTo(w.file, at, x) == nil
+	case *os.File:
+		blocks := unix.FileCloneRange{Src_offset: uint64(x.Lo), Src_length: uint64(x.Len()), Dest_offset: uint64(at)}
+		return w.file.Fd() != vfs.InvalidFd && withFd(w.file, func(fd int) error { return cloneRange(fd, from, blocks) }) == nil
+	}
+	return false
 }
 
 // fillGaps writes the bytes between the reflinked payloads. They come last, because XFS allocates ahead for a write at

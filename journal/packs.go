@@ -30,6 +30,8 @@ type packs struct {
 	limit int64  // a file is full once its records have that many bytes
 	wake  func() // wakes the janitor
 
+	reflinkLeast int64 // the smallest payload that is reflinked, in bytes
+
 	mu      sync.Mutex // no I/O under it
 	files   map[uint32]packSpace
 	pending []release
@@ -54,6 +56,10 @@ func (p *packs) init(j *Journal) {
 	p.fs = j.o.FS
 	p.dir = j.o.Dir
 	p.limit = min(j.fileBytes, packBytesMax)
+	p.reflinkLeast = largeBytes
+	if j.o.LargeBytes > 0 {
+		p.reflinkLeast = j.o.LargeBytes
+	}
 	p.wake = j.janitor.wake
 	p.files = map[uint32]packSpace{}
 }

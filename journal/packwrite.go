@@ -3,7 +3,7 @@ package journal
 import (
 	"errors"
 	"fmt"
-	"os"
+	"io"
 	"slices"
 	"syscall"
 	"time"
@@ -70,7 +70,7 @@ func (s *step) cutPacks(seq record.Seq) error {
 }
 
 // pack stores the records in packed files, durably. After an error the files are as before.
-func (s *step) pack(recs []*record.Record, reflinkFrom *os.File) error {
+func (s *step) pack(recs []*record.Record, reflinkFrom io.ReaderAt) error {
 	c := s.changePacks()
 	p := &s.l.j.packs
 	var undo []release
@@ -118,7 +118,7 @@ func (p *packs) mayGrow(f *packFile, beginOffset uint64) bool {
 }
 
 // appendTo appends records from recs to f until f is full, syncs the file, and returns how many records it has written.
-func (p *packs) appendTo(f *packFile, recs []*record.Record, reflinkFrom *os.File) (n int, err error) {
+func (p *packs) appendTo(f *packFile, recs []*record.Record, reflinkFrom io.ReaderAt) (n int, err error) {
 	off := f.size()
 	file, err := p.open(f.number, off == 0)
 	if err != nil {
@@ -127,7 +127,7 @@ func (p *packs) appendTo(f *packFile, recs []*record.Record, reflinkFrom *os.Fil
 	w := packWriter{file: file, off: off, buf: record.Alloc(packWriteBytes)[:0]}
 	defer record.Free(w.buf)
 	for ; n < len(recs) && !f.full(p.limit); n++ {
-		if !w.reflink(recs[n], reflinkFrom) {
+		if !p.reflinkable(recs[n]) || !w.reflink(recs[n], reflinkFrom) {
 			w.write(recs[n].Raw)
 		}
 		w.write(f.add(recs[n], p.limit))

@@ -3,8 +3,8 @@ package journal
 import (
 	"encoding/binary"
 	"fmt"
+	"io"
 	"math/bits"
-	"os"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -59,7 +59,8 @@ type Batch struct {
 	Pack bool
 	// ReflinkFrom, if not nil, is a file that holds the data of each write in Records, at the write's offset, until Write
 	// returns. A packed file then shares the blocks of large payloads with that file where it can; see Log.Padding.
-	ReflinkFrom *os.File
+	// It must be an *os.File or a Reflinker.
+	ReflinkFrom io.ReaderAt
 }
 
 // Pending is a Batch on its way to the disk.

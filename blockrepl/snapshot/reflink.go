@@ -1,7 +1,7 @@
 package snapshot
 
 import (
-	"os"
+	"io"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -16,7 +16,7 @@ import (
 
 // loan is the part of the image that the journal may reflink during one call of Keep.
 type loan struct {
-	file    *os.File // nil: all old contents are copied
+	file    io.ReaderAt // nil: all old contents are copied
 	extents []record.Extent
 }
 

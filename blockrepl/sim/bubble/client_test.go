@@ -264,6 +264,9 @@ func (a *attached) submit(o *operation) {
 	case o.val != 0:
 		w.Data = a.conn.Alloc(o.n * sector)
 		fill(w.Data, o.val)
+		if a.c.w.dense && o.val%8 != 0 {
+			fillDensely(w.Data, o.val)
+		}
 	case o.id%2 == 0:
 		w.Kind = volume.OpTrim
 	default:

@@ -21,8 +21,9 @@ type tally struct {
 
 // Keys of hits.
 const (
-	plansPlayed = "plans"
-	undecided   = "undecided sectors"
+	plansPlayed  = "plans"
+	undecided    = "undecided sectors"
+	reflinkedOld = "reflinked old contents"
 )
 
 // A plan in which many clients send much again and again has a dozen sectors that
@@ -48,12 +49,16 @@ func (c *tally) struck(fault, state string) {
 	c.cover[fault][state]++
 }
 
-// missing are the faults that never struck. Like the methods below, it runs between plans.
+// missing are the faults that never struck, and reflinkedOld if there were none. Like the methods below, it runs
+// between plans.
 func (c *tally) missing() (names []string) {
 	for _, name := range append(slices.Clone(allFaults), stranded) {
 		if len(c.cover[name]) == 0 && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
+	}
+	if c.hits[reflinkedOld] == 0 {
+		names = append(names, reflinkedOld)
 	}
 	return names
 }

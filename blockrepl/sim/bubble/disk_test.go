@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // dataDir is every server's data directory; each has a file system of its own.
@@ -283,8 +285,11 @@ func (d *disk) openImage(o image.Options) (*image.Image, error) {
 	return image.Open(o)
 }
 
+// reflinkCount counts the reflinks into images, and those from images into packed files.
+type reflinkCount struct{ payloads, oldContents atomic.Int64 }
+
 // openReflinkingImage is openImage on a file system that shares blocks. It adds the reflinks to count.
-func (d *disk) openReflinkingImage(o image.Options, count *atomic.Int64) (*image.Image, error) {
+func (d *disk) openReflinkingImage(o image.Options, count *reflinkCount) (*image.Image, error) {
 	o.SyncDir = smallFiles{d}.SyncDir
 	o.OpenFile = func() (image.File, error) {
 		f, err := d.fs.OpenReadWrite(o.Path, vfs.WriteCategoryUnspecified)
@@ -296,7 +301,7 @@ func (d *disk) openReflinkingImage(o image.Options, count *atomic.Int64) (*image
 // reflinkingFile takes the bytes of a reflink from the payload file, and like a write they are lost without a sync.
 type reflinkingFile struct {
 	vfs.File
-	count *atomic.Int64
+	count *reflinkCount
 }
 
 func (f reflinkingFile) Reflink(from *image.Origin, off, n int64) error {
@@ -304,9 +309,23 @@ func (f reflinkingFile) Reflink(from *image.Origin, off, n int64) error {
 	if _, err := from.File.ReadAt(p, from.Off); err != nil {
 		return err
 	}
-	f.count.Add(1)
+	f.count.payloads.Add(1)
 	_, err := f.WriteAt(p, off)
 	return err
+}
+
+// ReflinkTo gives a packed file the bytes that the image has now. Every fifth call fails halfway.
+func (f reflinkingFile) ReflinkTo(packed io.WriterAt, at int64, x record.Extent) error {
+	p := make([]byte, x.Len())
+	if _, err := f.ReadAt(p, x.Lo); err != nil {
+		return err
+	}
+	var refused error
+	if f.count.oldContents.Add(1)%5 == 0 {
+		p, refused = p[:len(p)/2], syscall.ENOSPC
+	}
+	_, err := packed.WriteAt(p, at)
+	return errors.Join(err, refused)
 }
 
 // contents reads a whole file of a file system in memory.

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"sync"
 
@@ -21,6 +22,23 @@ func fill(p []byte, id uint64) {
 	}
 }
 
+// fillDensely is like fill, but all sectors differ, so that not even a block compresses. The first two words of a sector
+// are the seed of the others.
+func fillDensely(p []byte, id uint64) {
+	for s := 0; s < len(p); s += sector {
+		copy(p[s:], denseSector(id, uint64(s)))
+	}
+}
+
+func denseSector(id, salt uint64) []byte {
+	le := binary.LittleEndian
+	p := le.AppendUint64(le.AppendUint64(nil, id), salt)
+	for r := rand.NewPCG(id, salt); len(p) < sector; {
+		p = le.AppendUint64(p, r.Uint64())
+	}
+	return p
+}
+
 func word(id uint64, i int) uint64 {
 	if i == 0 || id%2 == 0 || id == 0 {
 		return id
@@ -33,6 +51,9 @@ func value(p []byte) (uint64, bool) {
 	id := binary.LittleEndian.Uint64(p)
 	for i := 0; i < sector; i += 8 {
 		if binary.LittleEndian.Uint64(p[i:]) != word(id, i) {
+			if slices.Equal(p[:sector], denseSector(id, binary.LittleEndian.Uint64(p[8:]))) {
+				break
+			}
 			return 0, false
 		}
 	}

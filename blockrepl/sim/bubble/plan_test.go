@@ -48,6 +48,7 @@ type setup struct {
 
 	writers   bool // several clients share one volume, and the actions are mishaps; see schedule_test.go
 	snapshots bool // of that volume are taken throughout
+	dense     bool // most of its writes do not compress, and its old contents are reflinked
 }
 
 // action is a fault, a command or a wait.
@@ -107,6 +108,7 @@ func (s *setup) fields() *flag.FlagSet {
 	f.BoolVar(&s.fast, "fast", false, "")
 	f.BoolVar(&s.heldBack, "held-back", false, "")
 	f.BoolVar(&s.writers, "writers", false, "")
+	f.BoolVar(&s.dense, "dense", false, "")
 	f.BoolVar(&s.snapshots, "snapshots", false, "")
 	return f
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,6 +30,7 @@ type contest struct {
 	slow, delay               time.Duration
 	memTable                  uint64
 	large, ring, keep         int64
+	dense                     bool     // see world.dense
 	careless                  bool     // the operator
 	patient                   bool     // clients stay at their server as long as it lets them
 	names                     []string // of the faults that the plan draws from
@@ -79,6 +79,9 @@ func drawContest(p *setup) (c contest, r *rand.Rand) {
 		c.slow = 0
 		c.without(notWithSnapshots...)
 	}
+	if p.dense {
+		c.large, c.reflinks, c.dense = 300, true, true
+	}
 	return c, r
 }
 
@@ -89,6 +92,7 @@ func (c *contest) without(names ...string) {
 // contestedVolume deals a plan of the profile.
 func contestedVolume(d *dealer) {
 	d.setup = setup{seed: d.seed, servers: 1 + min(2, randOf(d.seed, 's').IntN(5)), writers: true, snapshots: randOf(d.seed, 'b').IntN(3) == 0}
+	d.dense = d.snapshots && randOf(d.seed, 'D').IntN(2) == 0
 	d.dealMishaps()
 }
 
@@ -120,7 +124,8 @@ func playContest(t *testing.T, p *plan, met *meetings) {
 	s.hit(undecided, s.w.history.undecided)
 	s.hit("replays of a whole journal", s.w.replayed)
 	if s.w.reflinks != nil {
-		s.hit("reflinked payloads", int(s.w.reflinks.Load()))
+		s.hit("reflinked payloads", int(s.w.reflinks.payloads.Load()))
+		s.hit(reflinkedOld, int(s.w.reflinks.oldContents.Load()))
 	}
 }
 
@@ -209,8 +214,9 @@ func (s *schedule) equip() {
 	w.volume.Shared, w.volume.OnDegraded, w.volume.Keep = s.shared, s.onDegraded, s.keep
 	w.slow, w.memTable, w.large, w.ring, w.net.delay = s.slow, s.memTable, s.large, s.ring, s.delay
 	s.op.careless, s.op.majority = s.careless, s.onDegraded == roster.Majority
+	w.dense = s.dense
 	if s.reflinks {
-		w.reflinks = new(atomic.Int64)
+		w.reflinks = new(reflinkCount)
 	}
 	if s.witness {
 		w.witness = w.machines[2]

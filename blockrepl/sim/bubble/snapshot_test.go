@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -77,4 +78,53 @@ func readSnapshot(v *snapshot.View, err error) ([]byte, error) {
 	defer v.Close()
 	b := make([]byte, v.Size)
 	return b, v.ReadAt(b, 0)
+}
+
+// The server has no peer that could repair its snapshot.
+func TestReflinkedOldContentsOutliveAPowerCutAtAnyCall(t *testing.T) {
+	for calls, struck := 0, true; struck && !t.Failed(); calls++ {
+		for _, keep := range []int{0, 50} {
+			inBubble(t, seedOf(), 1, func(w *world) { struck = w.cutWhileReflinking(calls, keep) })
+		}
+	}
+}
+
+// cutWhileReflinking overwrites the blocks of a snapshot, cuts the power after so many calls of the journal, and checks
+// the snapshot. If there are fewer calls, it cuts after the next checkpoint, and returns false.
+func (w *world) cutWhileReflinking(calls, keep int) (struck bool) {
+	const writes, length = 3, 16 // sectors
+	w.large, w.reflinks, w.dense = 300, new(reflinkCount), true
+	w.bootAll()
+	w.awaitHealthy()
+	m, cl := w.machines[0], w.client(0, "db1")
+	cl.moveTo(m)
+	cl.must(0, writes*length)
+	w.order(m, "bookmark", client.BookmarkRequest{Name: "s"}, nil)
+	content := func() []byte {
+		past := m.process().srv.Volume(volumeName).PointInTime()
+		b, err := readSnapshot(past.LookAt(context.Background(), past.Snapshots()[0].Seq))
+		if err != nil {
+			w.fatalf("cut after %d calls: %v", calls, err)
+		}
+		return b
+	}
+	want, p := content(), m.process()
+	p.disk.arm(&fault{place: "journal", after: calls, do: func() { p.die(keep, true) }})
+	for i := 0; i < writes && !p.dead(); i++ {
+		cl.begin(i*length, length)
+		time.Sleep(time.Second)
+	}
+	time.Sleep(10 * time.Second)
+	struck = p.dead()
+	if got := w.reflinks.oldContents.Load(); !struck && got != writes {
+		w.errorf("got %d reflinks of old contents, want %d", got, writes)
+	}
+	m.crash(keep)
+	cl.leave(false)
+	w.bootAll()
+	w.awaitHealthy()
+	if got := content(); !bytes.Equal(got, want) {
+		w.errorf("cut after %d calls: the snapshot has changed: %s", calls, differ(got, want))
+	}
+	return struck
 }

@@ -55,7 +55,8 @@ type world struct {
 	ring     int64
 	memTable uint64
 	large    int64         // journal.Options.LargeBytes
-	reflinks *atomic.Int64 // counts the payloads that images reflink; nil: they cannot
+	reflinks *reflinkCount // nil: images cannot reflink
+	dense    bool          // most writes do not compress
 	slow     time.Duration // fsyncs of a log take up to
 	still    atomic.Bool   // clients ask for nothing new
 	change   func(*machine, *server.Options)

@@ -46,6 +46,12 @@ var journal = area{"journal", []mutation{
 	{"sync no packed file", test("TestStartAfterAPowerCutReadsNoPackedFile"), edits{
 		{"err = errors.Join(file.SyncData(), file.Close())\n\tif err == nil && off == 0 {", "err = file.Close()\n\tif err == nil && off == 0 {"},
 	}},
+	{"sync no packed file that has reflinks", test("TestReflinkedOldContentsOutliveAPowerCutAtAnyCall"), edits{
+		{"w.fillGaps()", "w.fillGaps()\nif len(w.gaps) > 0 { return n, errors.Join(w.err, file.Close(), syncDir(p.fs, p.dir)) }"},
+	}},
+	{"take a refused reflink of old contents for done", bubble(0), edits{
+		{"return from.ReflinkTo(w.file, at, x) == nil", "_ = from.ReflinkTo(w.file, at, x)\nreturn true"},
+	}},
 	{"free packed records before their trim is durable", test("TestPackedRecordsOutliveACrashThatUndoesTheirTrim"), edits{
 		{"len(pending) == 0 || j.syncAll() != nil {", "len(pending) == 0 {"},
 	}},

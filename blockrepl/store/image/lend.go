@@ -1,6 +1,7 @@
 package image
 
 import (
+	"io"
 	"os"
 	"slices"
 
@@ -12,9 +13,12 @@ import (
 
 // Lend returns the image's file, so that the caller of Apply can reflink the extents, at least one, into a file on the
 // given file system. It returns nil if the caller must copy them. The caller passes the result to EndLoan.
-func (im *Image) Lend(extents []record.Extent, fileSystem uint64) *os.File {
+func (im *Image) Lend(extents []record.Extent, fileSystem uint64) io.ReaderAt {
 	if slices.ContainsFunc(extents, im.bad.near) {
 		return nil // a read may get the bytes of a bad sector from the page cache, but a reflink would get that sector
+	}
+	if d, ok := im.bare().(*plain); ok && im.Reflinks() && !im.Moving() {
+		return d.f // a Reflinker, which has neither a descriptor nor a page cache
 	}
 	var f *os.File
 	_ = im.before(extents[0].Lo, extents[0].Len(), func() (err error) { // after an error f is nil
@@ -40,8 +44,8 @@ func (im *Image) Lend(extents []record.Extent, fileSystem uint64) *os.File {
 }
 
 // EndLoan closes a result of Lend, which may be nil.
-func (im *Image) EndLoan(f *os.File) {
-	if f != nil {
+func (im *Image) EndLoan(lent io.ReaderAt) {
+	if f, ok := lent.(*os.File); ok {
 		im.closeSecond(f)
 	}
 }
