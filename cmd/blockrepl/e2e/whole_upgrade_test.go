@@ -48,6 +48,7 @@ func TestShareHandoverDuringAWholeUpgrade(t *testing.T) {
 		r.m.endLoad(file)
 		r.m.endLoad(r.disk)
 		r.must("blockrepl share set files --lease 10s")
+		r.moveTo(r.hosts[0]) // the upgrade may have left the shares on either host
 		r.takeOver(r.hosts[1], func() { r.moveTo(r.hosts[1]) })
 		u.activateAndCompare()
 	})
@@ -109,10 +110,13 @@ func prepareWholeUpgrade(r *rig, o setup, shares ...string) *wholeUpgrade {
 		u.must(c, "backup", "archive", "set", archive, "key="+key, "every=1s", "bases=1m")
 		u.must(c, "project", "create", "shop", "--volumes", "vol*", "--quota", "1GiB")
 	}
-	// The bandwidth keeps the shares' loads from filling the archive.
+	// The bandwidth is lifted after the upgrade, and the standby site must follow that change.
 	u.must(u.first, "project", "create", "office", "--volumes", "before,clone,files,vm1", "--quota", "1GiB", "--max-bandwidth", "2MiB")
 	u.projects = map[string]client.ProjectDetail{"shop": u.project(u.first, "shop"), "office": u.project(u.first, "office")}
 	u.definitions = u.definedShares()
+	if len(u.definitions) != len(shares) {
+		t.Fatalf("the previous release lists the shares %+v, want %v", u.definitions, shares)
+	}
 	u.history = newHistory(u.rng, killBlocks)
 	u.startClient(u.first)
 	u.addData("before")
@@ -133,22 +137,33 @@ func (u *wholeUpgrade) upgradeSites() {
 	}
 	u.must(u.standby, u.follow...)
 	for _, c := range u.sites() {
-		u.must(c, "project", "join", "shop", "--dry-run")
-		u.must(c, "project", "join", "shop")
+		// The other site stores its projects in the archive only some seconds after its upgrade.
+		c.awaitSlowly(c.setup.name+" has the other id of shop", func() (bool, string) {
+			out := c.ownCommand("project", "join", "shop", "--dry-run")
+			if out.code == 0 {
+				out = c.ownCommand("project", "join", "shop")
+			}
+			return out.code == 0 && len(u.project(c, "shop").JoinedIDs) == 1, out.String()
+		})
 		u.must(c, "backup", "archive", "set", "copy_clones=false")
 	}
 	u.must(u.first, "cert", "register", "--dir", u.pki)
 	for _, c := range u.sites() {
-		wantExit(u.t, c.ownCommand("status"), 0, "disk upgrade")
+		c.awaitDiskUpgradeHint(true)
 		wantExit(u.t, c.ownCommand("disk", "upgrade", "--dry-run"), 0, "would move")
 		wantExit(u.t, c.ownCommand("disk", "upgrade"), 0, "the disks are upgraded")
-		c.awaitSlowly("the status asks for no upgrade", func() (bool, string) {
-			out := c.ownCommand("status")
-			return out.code == 0 && !strings.Contains(out.stdout, "disk upgrade"), out.String()
-		})
+		c.awaitDiskUpgradeHint(false)
 		u.load.awaitWrites(u.first, 20, soon)
 	}
 	u.takeSnapshot("after")
+}
+
+func (c *cluster) awaitDiskUpgradeHint(want bool) {
+	c.t.Helper()
+	c.awaitSlowly(fmt.Sprintf("the status of %s is good (with a hint at disk upgrade: %t)", c.setup.name, want), func() (bool, string) {
+		out := c.ownCommand("status")
+		return out.code == 0 && strings.Contains(out.stdout, "disk upgrade") == want, out.String()
+	})
 }
 
 // install does what deploy/packages/postinst.sh does, and then waits as the manual says.
