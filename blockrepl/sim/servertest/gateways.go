@@ -27,6 +27,7 @@ type Gateways struct {
 	mu     sync.Mutex
 	fault  string
 	lag    string
+	space  *client.ShareSpace
 	holder string
 	since  time.Time
 }
@@ -57,6 +58,13 @@ func (g *Gateways) Lag(reason string) {
 	g.lag = reason
 }
 
+// ReportSpace makes the gateways report this use of every share that they serve.
+func (g *Gateways) ReportSpace(space client.ShareSpace) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.space = &space
+}
+
 func bothGateways(obstacle string) []client.ShareGateway {
 	return []client.ShareGateway{{Name: "a", Server: "a", Obstacle: obstacle}, {Name: "b", Server: "b", Obstacle: obstacle}}
 }
@@ -69,6 +77,7 @@ func (g *Gateways) Status(_ context.Context, list []client.Share) (statuses []cl
 		s := client.ShareStatus{Share: share, State: client.ShareUnserved, Reason: g.fault, Gateways: bothGateways(g.fault)}
 		if g.fault == "" {
 			s = client.ShareStatus{Share: share, State: client.ShareServed, Reason: g.lag, Gateway: g.holder, Since: g.since, Clients: g.Clients, Gateways: bothGateways("")}
+			s.Space = g.space
 		}
 		statuses = append(statuses, s)
 	}

@@ -92,6 +92,34 @@ func TestShareIsSeenEverywhereAndItsSecretNowhere(t *testing.T) {
 	})
 }
 
+func TestSpaceOfAShareIsShownOnceItsGatewayReportsIt(t *testing.T) {
+	atCluster(t, func(o operator) {
+		g := o.FakeGateways()
+		o.do("volume create files 16MiB --servers b,a,c", 0, "")
+		o.do("share create files"+asNFS, 0, "")
+		// A gateway of 0.5.0 reports no space, and zeroes would look like a full share.
+		seen := o.do("share show files", 0, "served") + o.fetched(1, "/metrics")
+		wantAll(t, seen, "blockrepl_share_served{")
+		if lines := regexp.MustCompile(`(?m)^(used |blockrepl_share_(used|free)_).*`).FindAllString(seen, -1); lines != nil {
+			t.Errorf("got %q, although the gateway has reported no space", lines)
+		}
+
+		g.ReportSpace(client.ShareSpace{UsedBytes: 100 << 10, FreeBytes: 300 << 10, UsedInodes: 30, FreeInodes: 20})
+		seen = o.do("share show files", 0, "") + o.fetched(1, "/metrics")
+		for _, line := range []string{
+			`used +100 KiB of 400 KiB \(25%\), 30 of 50 inodes \(60%\)`,
+			`blockrepl_share_used_bytes{.*volume="files"} 102400`,
+			`blockrepl_share_free_bytes{.*volume="files"} 307200`,
+			`blockrepl_share_used_inodes{.*volume="files"} 30`,
+			`blockrepl_share_free_inodes{.*volume="files"} 20`,
+		} {
+			if !regexp.MustCompile("(?m)^" + line + "$").MatchString(seen) {
+				t.Fatalf("no line matches %s:\n%s", line, seen)
+			}
+		}
+	})
+}
+
 func TestRefusedShareLeavesNothingBehind(t *testing.T) {
 	atCluster(t, func(o operator) {
 		g := o.FakeGateways()
