@@ -33,6 +33,7 @@ func TestShareTakeoverOnDebian(t *testing.T) {
 		}
 		r.moveTo(newer)
 		r.lockAndReserve()
+		r.holdUnlinkedFile()
 		r.writeAndCompare()
 
 		r.takeOver(older, func() { r.moveTo(older) })
@@ -43,6 +44,7 @@ func TestShareTakeoverOnDebian(t *testing.T) {
 			r.n.unplug(older.name) // so that the kernel resets no connection
 			older.server.kill()
 		})
+		r.useAndCloseUnlinkedFile()
 	})
 }
 
@@ -69,6 +71,29 @@ func (r *takeoverTrial) lockAndReserve() {
 	r.m.run(`set -e; touch %[1]s/lock; flock %[1]s/lock sh -c ': >/run/locked; exec sleep infinity' >/dev/null 2>&1 &
 		sg_persist --out --register --param-sark=abc1 %[2]s; sg_persist --out --reserve --param-rk=abc1 --prout-type=1 %[2]s
 		until [ -e /run/locked ]; do sleep 0.2; done; dmesg --clear`, r.dir, r.disk)
+}
+
+// holdUnlinkedFile leaves a process on the client that has written one page to a file, and keeps the unlinked file open. The
+// process waits until the pipe /run/verdict has a reader. It then adds a page, and reads both past the client's cache.
+func (r *takeoverTrial) holdUnlinkedFile() {
+	r.t.Helper()
+	r.m.run(`set -e; mkfifo /run/verdict; head -c 8K /dev/urandom >/run/pages; exec 3>%[1]s/unlinked 4<%[1]s/unlinked
+		dd if=/run/pages bs=4K count=1 conv=fsync >&3; rm %[1]s/unlinked; ls %[1]s/.nfs*
+		(exec >/run/verdict 2>&1
+			dd if=/run/pages bs=4K skip=1 oflag=direct conv=fsync status=none >&3
+			dd bs=8K count=1 iflag=direct status=none <&4 | cmp - /run/pages
+			echo intact) >/dev/null 2>&1 &`, r.dir)
+}
+
+func (r *takeoverTrial) useAndCloseUnlinkedFile() {
+	r.t.Helper()
+	if got := r.m.run("cat /run/verdict"); got != "intact\n" {
+		r.t.Errorf("the client writes and reads its unlinked file, and gets %q", got)
+	}
+	r.c.await(soon, "the .nfs file is gone after the close", func() (bool, string) {
+		names := r.m.run("ls -A %s", r.dir)
+		return !strings.Contains(names, ".nfs"), names
+	})
 }
 
 // writeAndCompare writes a new random piece to all shares at once, and reads all pieces back, past the client's cache.
