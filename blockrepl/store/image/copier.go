@@ -131,7 +131,7 @@ func (c *Copier) share(off, end int64) (to int64, err error) {
 	extents := c.extents
 	to, err = ask(c.from, func() (to int64, err error) {
 		if to, err = extentsEnd(fd, off, end, extents); err == nil {
-			err = writeOut(fd, record.Extent{Lo: off, Hi: to})
+			err = c.from.writeOutSecond(fd, record.Extent{Lo: off, Hi: to})
 		}
 		if err == nil {
 			to, err = extentsEnd(fd, off, to, extents) // the writeback may have split the extents
@@ -204,7 +204,8 @@ func (c *Copier) copy(list []record.Extent) error {
 		c.writing = record.Extent{Lo: off, Hi: end}
 		return c.to.await(func() error {
 			_ = unix.SyncFileRange(d.fd, off, end-off, unix.SYNC_FILE_RANGE_WRITE) // the next call waits for this range, and reports a failure
-			return writeOut(d.fd, before)
+			_, err := d.writeBackAndWait(before)
+			return err
 		})
 	}
 	return nil

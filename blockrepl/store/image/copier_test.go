@@ -3,7 +3,11 @@ package image
 import (
 	"bytes"
 	"path/filepath"
+	"runtime"
 	"testing"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
 )
 
 // copyAll returns the number of ranges that it took.
@@ -79,5 +83,34 @@ func TestPlainCopyRepairsTheSourceFirst(t *testing.T) {
 	c.shares = false
 	_, err := c.Next(0, size)
 	succeed(t, err)
+	wantWhole(t, to, model)
+}
+
+// refuseSyncFileRange makes that call return ENOSYS to the test's goroutine, whose thread ends with the test.
+func refuseSyncFileRange(t *testing.T) {
+	runtime.LockOSThread()
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
+		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.SYS_SYNC_FILE_RANGE, Jf: 1},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ERRNO | uint32(unix.ENOSYS)},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},
+	}
+	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	succeed(t, unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
+	if _, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, 0, uintptr(unsafe.Pointer(&program))); errno != 0 {
+		t.Skipf("needs seccomp: %v", errno)
+	}
+}
+
+// Bug: a clone failed where the kernel or a sandbox lacks sync_file_range.
+func TestWriteBackAndCopyWorkWithoutSyncFileRange(t *testing.T) {
+	const size = 2 * CopyStep
+	from, to, model := summed(sparse(t, size)), summed(sparse(t, size)), fill(size, 1)
+	refuseSyncFileRange(t)
+	applyAll(t, from, append(everyOtherBlock(backlogLeast), write(0, model))...)
+	if more, err := from.WriteBackSome(); more || err != nil {
+		t.Errorf("writeback: got %v, %v, want false, nil", more, err)
+	}
+	copyAll(t, to, from)
 	wantWhole(t, to, model)
 }

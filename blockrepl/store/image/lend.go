@@ -32,15 +32,23 @@ func (im *Image) Lend(extents []record.Extent, fileSystem uint64) io.ReaderAt {
 	}
 	fd := int(f.Fd())
 	for _, x := range extents {
-		// After a failed writeback only the page cache has the right bytes, so nothing may be lent any more. The kernel
-		// reports the failure to the image's own descriptor too, so the next Sync fails.
-		if im.await(func() error { return writeOut(fd, x) }) != nil {
-			im.reflinks.on.Store(false)
+		if im.await(func() error { return im.writeOutSecond(fd, x) }) != nil {
 			im.closeSecond(f)
 			return nil
 		}
 	}
 	return f
+}
+
+// writeOutSecond is writeOut for a descriptor from reopen. After a failure nothing may be lent any more, because only
+// the page cache has the right bytes, and a descriptor that is opened later does not see the failure. The image's own
+// descriptor does, so the next Sync fails.
+func (im *Image) writeOutSecond(fd int, x record.Extent) error {
+	err := writeOut(fd, x)
+	if err != nil {
+		im.reflinks.on.Store(false)
+	}
+	return err
 }
 
 // EndLoan closes a result of Lend, which may be nil.

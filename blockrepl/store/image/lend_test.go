@@ -1,6 +1,9 @@
 package image
 
 import (
+	"os"
+	"os/exec"
+	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -18,5 +21,36 @@ func TestUnreadableBlocksAreNotLent(t *testing.T) {
 			t.Errorf("the extent at %d is lent: %v, want %v", off, got, want)
 		}
 		im.EndLoan(f)
+	}
+}
+
+// Bug: a new descriptor does not see a lost write that a Copier has seen, so a snapshot got the stale blocks.
+func TestNothingIsLentAfterACopierHasSeenALostWrite(t *testing.T) {
+	const size, poolBytes = 1 << 20, 96 << 20
+	pool, dir := tmpfs(t, poolBytes), t.TempDir()
+	backing, filler := filepath.Join(pool, "backing"), filepath.Join(pool, "filler")
+	succeed(t, os.WriteFile(backing, nil, 0o600), os.Truncate(backing, 320<<20))
+	dev := loopOver(t, backing)
+	if exec.Command("mkfs.xfs", "-q", dev).Run() != nil || syscall.Mount(dev, dir, "xfs", 0, "") != nil {
+		t.Skip("needs to make and mount XFS")
+	}
+	t.Cleanup(func() { succeed(t, syscall.Unmount(dir, 0)) })
+	im := at(t, Options{Path: filepath.Join(dir, "image"), Size: size, Create: true, ReflinkFrom: dir})
+	c := NewCopier(at(t, Options{Path: filepath.Join(dir, "clone"), Size: size, Create: true}), im, false)
+	defer c.Close()
+
+	_ = os.WriteFile(filler, make([]byte, poolBytes), 0o600) // stops when the pool is full
+	applyAll(t, im, write(0, fill(size, 1)))
+	if _, err := c.share(0, size); err == nil {
+		t.Fatal("the full pool has lost no write")
+	}
+	succeed(t, os.Remove(filler))
+	f := im.Lend([]record.Extent{{Hi: size}}, im.osFile().fileSystem)
+	defer im.EndLoan(f)
+	if f != nil {
+		t.Error("the blocks of the lost write are lent")
+	}
+	if im.Sync() == nil {
+		t.Error("the sync has missed the lost write")
 	}
 }
