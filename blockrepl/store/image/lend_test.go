@@ -54,3 +54,22 @@ func TestNothingIsLentAfterACopierHasSeenALostWrite(t *testing.T) {
 		t.Error("the sync has missed the lost write")
 	}
 }
+
+// Bug: a snapshot that had reflinked one MiB kept the whole extent of a preallocated image allocated.
+func TestNothingIsLentOnBtrfs(t *testing.T) {
+	const size = 1 << 20
+	backing, dir := filepath.Join(t.TempDir(), "backing"), t.TempDir()
+	succeed(t, os.WriteFile(backing, nil, 0o600), os.Truncate(backing, 256<<20))
+	dev := loopOver(t, backing)
+	if exec.Command("mkfs.btrfs", "-q", dev).Run() != nil || syscall.Mount(dev, dir, "btrfs", 0, "") != nil {
+		t.Skip("needs to make and mount btrfs")
+	}
+	t.Cleanup(func() { succeed(t, syscall.Unmount(dir, 0)) })
+	im := at(t, Options{Path: filepath.Join(dir, "image"), Size: size, Create: true, ReflinkFrom: dir})
+	applyAll(t, im, write(0, fill(size, 1)))
+	f := im.Lend([]record.Extent{{Hi: size}}, im.osFile().fileSystem)
+	defer im.EndLoan(f)
+	if lent := f != nil; lent || !im.Reflinks() {
+		t.Errorf("the image lends: %v, and reflinks writes: %v; want false and true", lent, im.Reflinks())
+	}
+}
