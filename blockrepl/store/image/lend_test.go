@@ -13,6 +13,7 @@ import (
 func TestUnreadableBlocksAreNotLent(t *testing.T) {
 	im := sparse(t, 4*folioMax)
 	im.reflinks.on.Store(true)
+	im.osFile().btrfs = false // wherever the temporary directory is
 	bad := record.Extent{Hi: block}
 	im.bad.replace(bad, &DamageError{Unreadable: []record.Extent{bad}, Cause: syscall.EIO})
 	for off, want := range map[int64]bool{0: false, 2 * folioMax: true} {
