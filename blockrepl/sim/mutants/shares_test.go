@@ -48,7 +48,7 @@ var sharing = area{"blockrepl", []mutation{
 		{"(m.move.to != nil || m.volume.Superseded)", "m.move.to != nil"},
 	}},
 	{"serve a waiting client after a rollback", test("TestWaitingClientOfAShareMeetsOnlyItsOwnData"), edits{
-		{"case !rewritten && !share.Replaced:", "case rewritten || !share.Replaced:"},
+		{"case rewritten || share.Replaced:", "case !rewritten && share.Replaced:"},
 	}},
 	{"let requests pass while nfsd can end a lock holder's session", test("TestRequestsWaitBeforeNfsdCanEndALockHoldersSession"), edits{
 		{"s.access.suspend(suspends)", "s.access.suspend(suspends && false)"},
