@@ -129,7 +129,7 @@ func revive(s *client.Share) client.Advice {
 		renewed.Serial = ""
 		return finding.Advise("once no other site serves it, and all its clients have unmounted and logged out, type: %v", createCommand(&renewed))
 	}
-	const stopped = "all its clients and the other site's gateways are stopped"
-	return finding.Advise("the following command is safe only if %s (unreachable is not stopped), and those gateways stay stopped until their share is dormant; "+
+	const stopped = "all its clients have logged out or are powered off, and the other site's gateways are stopped"
+	return finding.Advise("the following command is safe only if %s (unreachable is not stopped), and those gateways stay stopped, also across a reboot, until their share is dormant or removed; "+
 		"otherwise leave out --serial and --target, and use another --address; type: %v", stopped, finding.Asserting(stopped, createCommand(s)))
 }

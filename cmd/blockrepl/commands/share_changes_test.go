@@ -90,7 +90,7 @@ func TestHintForADormantShareSuitsScriptsAndOperators(t *testing.T) {
 						o.T.Errorf("%s: want only the command %q in:\n%s", line, want, out)
 					}
 					if kind != "nfs" {
-						wantAll(o.T, out, "--target "+old.Target, "only if all its clients and the other site's gateways are stopped",
+						wantAll(o.T, out, "--target "+old.Target, "only if all its clients have logged out or are powered off, and the other site's gateways are stopped",
 							"unreachable is not stopped", "otherwise leave out --serial and --target, and use another --address")
 					}
 				}
