@@ -194,6 +194,9 @@ func (s *Service) forget(ctx context.Context, id record.VolumeID, dormant *clien
 	if err := checkRight(ctx, &dormant.ShareSpec); err != nil || q.DryRun {
 		return r, err
 	}
+	if err := s.storeStranded(ctx, q.NoMajority, s.strandDormant(id, dormant)); err != nil {
+		return r, err
+	}
 	e := sharemeta.EntryIn(s.dir.Metadata(), id)
 	return r, s.dir.Commit(ctx, q.NoMajority, sharemeta.Share{Volume: id, Promised: e.Promised, Dormant: sharemeta.DormantShare{Version: e.Dormant.Version + 1}}.Entry())
 }

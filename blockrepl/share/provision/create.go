@@ -275,6 +275,11 @@ func (c *creation) store(ctx context.Context) (already bool, err error) {
 	if already, err := c.plan(ctx); err != nil || already {
 		return already, err
 	}
+	if dormant, revives := c.replacedDormant(); dormant != nil && !revives {
+		if err := c.storeStranded(ctx, force, c.strandDormant(entry.Volume, dormant)); err != nil {
+			return false, err
+		}
+	}
 	pending := entry
 	pending.Pending = true
 	pending.Definition = new(c.planned)

@@ -235,8 +235,13 @@ func (s *Service) Remember(id record.VolumeID, share *client.Share) {
 		share.Volume = ""
 		share.VolumeID = ""
 	}
-	if was := sharemeta.EntryIn(s.dir.Metadata(), id).Dormant; !was.Share.Equal(share) {
-		// Put fails only for a zero id.
-		_ = s.dir.Put(sharemeta.Share{Volume: id, Dormant: sharemeta.DormantShare{Version: was.Version + 1, Share: share}}.Entry())
+	was := sharemeta.EntryIn(s.dir.Metadata(), id).Dormant
+	if was.Share.Equal(share) {
+		return
 	}
+	entries := []directory.Entry{sharemeta.Share{Volume: id, Dormant: sharemeta.DormantShare{Version: was.Version + 1, Share: share}}.Entry()}
+	if old := was.Share; old != nil && (share == nil || share.Serial != old.Serial || share.Target != old.Target) {
+		entries = append(entries, s.strandDormant(id, old)...)
+	}
+	_ = s.dir.Put(entries...) // it fails only for a zero id
 }

@@ -66,6 +66,34 @@ func addWithdrawn(list []sharemeta.StrandedShare, status *client.ShareStatus) []
 	return append(slices.DeleteFunc(list, same), share)
 }
 
+// strandDormant returns the entries that remember a dormant share which is about to be removed or replaced.
+func (s *Service) strandDormant(id record.VolumeID, dormant *client.Share) []directory.Entry {
+	return sharemeta.EditStranded(s.dir.Metadata(), id, func(list []sharemeta.StrandedShare) []sharemeta.StrandedShare {
+		return addDormant(list, dormant)
+	})
+}
+
+// addDormant adds a dormant share to its volume's list. A superseded volume has the share there already, and keeps its known clients.
+func addDormant(list []sharemeta.StrandedShare, dormant *client.Share) []sharemeta.StrandedShare {
+	if sharespec.IsForNodes(dormant) {
+		return list
+	}
+	for i, was := range list {
+		if was.Serial == dormant.Serial && was.Target == dormant.Target {
+			list[i].Idle = false
+			list[i].Replaced = true
+			return list
+		}
+	}
+	return append(list, sharemeta.StrandedShare{Serial: dormant.Serial, Target: dormant.Target, Replaced: true, Inherited: true})
+}
+
+// replacedDormant returns the volume's dormant share, and whether its clients would reconnect to the planned share.
+func (c *creation) replacedDormant() (dormant *client.Share, reconnect bool) {
+	dormant = sharemeta.DormantIn(c.dir.Metadata(), c.v.UUID())
+	return dormant, dormant != nil && sharemeta.StrandedShare{Serial: dormant.Serial, Target: dormant.Target}.ReconnectsTo(&c.planned)
+}
+
 // reviewEarlierClients returns a risk to warn of, or a refusal, if the clients of an earlier share could continue on other data.
 //
 // Callers from before 0.6.0 cannot say that the clients have stopped. So a creation is refused only if this cluster has cut known
@@ -74,14 +102,14 @@ func (c *creation) reviewEarlierClients(ctx context.Context) (risk, error) {
 	if c.q.ClientsStopped {
 		return risk{}, nil
 	}
-	dormant := sharemeta.DormantIn(c.dir.Metadata(), c.v.UUID())
+	_, revives := c.replacedDormant()
 	found, err := c.findStranded(ctx, c.v, &c.planned)
 	switch {
 	case err != nil:
 		return risk{}, err
 	case found.evidence == clientsSeen, found.why != "" && c.planned.Stopped:
 		return risk{}, errOtherData(found.why)
-	case dormant != nil && (sharemeta.StrandedShare{Serial: dormant.Serial, Target: dormant.Target}).ReconnectsTo(&c.planned):
+	case revives:
 		return risk{"clients of the dormant share reconnect by themselves, and the volume may lack their last writes", clientsUnknown}, nil
 	}
 	if copied, err := c.copiesDormantDisk(ctx); !copied {
@@ -90,15 +118,28 @@ func (c *creation) reviewEarlierClients(ctx context.Context) (risk, error) {
 	return risk{"clients of another volume's dormant share reconnect to this target by themselves", clientsUnknown}, nil
 }
 
-// copiesDormantDisk reports whether the share takes the target of any dormant share, as a clone may. A volume that a gateway has
-// served does not count, so that a restored copy does not keep waiting clients from its original.
+// copiesDormantDisk reports whether the share takes the target of any dormant share, as a clone may.
 func (c *creation) copiesDormantDisk(ctx context.Context) (bool, error) {
 	hasTarget := func(s client.Share) bool { return s.Target != "" && s.Target == c.planned.Target }
 	if !slices.ContainsFunc(sharemeta.AllDormant(c.dir.Metadata()), hasTarget) {
 		return false, nil
 	}
 	clients, err := c.v.ClientMap(ctx)
-	return err == nil && !slices.ContainsFunc(clients.Entries, isGateway), err
+	return err == nil && !isOriginal(sharemeta.AllStranded(c.dir.Metadata()), c.v.UUID(), &c.planned, &clients), err
+}
+
+// isOriginal reports whether the volume id has itself had the share d. The dormant share of a restored copy must not keep
+// waiting clients from that volume. A server of 0.5.0 records no removal, so without a record any gateway's attachment counts.
+func isOriginal(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) bool {
+	if d.Stopped {
+		return true
+	}
+	for _, entry := range all {
+		if entry.Volume == id {
+			return slices.ContainsFunc(entry.Shares, func(s sharemeta.StrandedShare) bool { return !s.Inherited && s.ReconnectsTo(d) })
+		}
+	}
+	return slices.ContainsFunc(clients.Entries, isGateway)
 }
 
 func isGateway(e writers.Entry) bool {
@@ -148,6 +189,7 @@ func (s *Service) findStranded(ctx context.Context, v *volume.Volume, d *shareme
 
 // worstRisk returns the risk with the most evidence, or zero if all earlier clients of the share d would find their data on the volume id.
 func worstRisk(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareDefinition, clients *writers.ClientMap) (worst risk) {
+	original := isOriginal(all, id, d, clients)
 	// A rollback and a standby's follower attach as any other writer does.
 	rewritten := slices.ContainsFunc(clients.Entries, isGateway) && !isGateway(clients.Rival("", false))
 	if d.Stopped { // the stop's entry may be missing, because servers of 0.5.0 count towards its majority but drop it
@@ -158,6 +200,7 @@ func worstRisk(all []sharemeta.Stranded, id record.VolumeID, d *sharemeta.ShareD
 			who, evidence := clientsOf(share)
 			switch {
 			case !share.ReconnectsTo(d) || evidence <= worst.evidence:
+			case entry.Volume != id && share.Inherited && original:
 			case entry.Volume != id: // name nothing of a volume that the sender may not see
 				worst = risk{"clients may still wait for another volume's share with this serial or target", evidence}
 			case rewritten || share.Replaced:

@@ -60,3 +60,30 @@ func TestChangeAfterAnyWithdrawalIsARisk(t *testing.T) {
 		t.Error("got no risk for a stopped share whose entry is missing")
 	}
 }
+
+func TestFormerDormantShareIsARiskExceptForItsOriginal(t *testing.T) {
+	own, other := record.VolumeID{1}, record.VolumeID{2}
+	tried := sharemeta.Stranded{Volume: record.VolumeID{3}, Shares: []sharemeta.StrandedShare{{Serial: "2", Idle: true}}}
+	served := []writers.Entry{{Identity: election.ClientName("a"), Gen: 1}}
+	cutOff := sharemeta.StrandedShare{Serial: "1", Clients: []netip.Addr{netip.MustParseAddr("10.0.0.7")}}
+	for _, row := range []struct {
+		name    string
+		earlier []sharemeta.StrandedShare
+		volume  record.VolumeID
+		writers []writers.Entry
+		want    evidence
+	}{
+		{"the restored volume", nil, own, nil, clientsUnknown},
+		{"its clone", nil, other, nil, clientsUnknown},
+		{"a clone that has had another share", nil, tried.Volume, served, clientsUnknown},
+		{"its original", nil, other, served, 0},
+		{"superseded while idle", []sharemeta.StrandedShare{{Serial: "1", Idle: true}}, own, served, clientsUnknown},
+		{"superseded under clients", []sharemeta.StrandedShare{cutOff}, own, served, clientsSeen},
+	} {
+		entry := sharemeta.Stranded{Volume: own, Shares: addDormant(row.earlier, &client.Share{Serial: "1"})}
+		got := worstRisk([]sharemeta.Stranded{entry, tried}, row.volume, &sharemeta.ShareDefinition{Serial: "1"}, &writers.ClientMap{Entries: row.writers})
+		if got.evidence != row.want {
+			t.Errorf("%s: got %+v, want the evidence %d", row.name, got, row.want)
+		}
+	}
+}

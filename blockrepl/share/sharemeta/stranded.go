@@ -12,7 +12,7 @@ import (
 
 const (
 	strandedKind = "share_stranded"
-	// strandedMax bounds the shares in an entry, which forgets the oldest idle one, or else the oldest.
+	// strandedMax bounds the shares in an entry, which forgets the oldest idle or inherited one, or else the oldest.
 	strandedMax = 8
 	// StrandedClientsMax bounds the clients that are named for each share.
 	StrandedClientsMax = 5
@@ -33,8 +33,11 @@ type StrandedShare struct {
 	Clients []netip.Addr `json:"clients,omitempty"` // some of them; none if they were unknown, or if Idle
 	// Idle is set if no client was connected or awaited. One that was suspended or cut off earlier may still have the share.
 	Idle bool `json:"idle,omitempty"`
-	// Replaced is set if the volume has had a share with another identity since, whose clients may have written.
+	// Replaced is set if the volume has had a share with another identity since, whose clients may have written. It is
+	// also set if the share was dormant, because its clients may have written at another site.
 	Replaced bool `json:"replaced,omitempty"`
+	// Inherited is set if the share was only dormant on this volume. Its clients belong to the volume's original.
+	Inherited bool `json:"inherited,omitempty"`
 }
 
 func init() {
@@ -84,7 +87,7 @@ func EditStranded(t *directory.Metadata, id record.VolumeID, edit func([]Strande
 		return nil
 	}
 	for len(list) > strandedMax {
-		i := max(0, slices.IndexFunc(list[:len(list)-1], func(s StrandedShare) bool { return s.Idle })) // the newest always stays
+		i := max(0, slices.IndexFunc(list[:len(list)-1], func(s StrandedShare) bool { return s.Idle || s.Inherited })) // the newest always stays
 		list = slices.Delete(list, i, i+1)
 	}
 	version := max(was.Version, ballotFloor(t, &Share{Volume: id})) + 1

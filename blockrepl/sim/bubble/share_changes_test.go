@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
@@ -114,6 +115,38 @@ func TestDormantDiskIsRefusedWhileASessionTriesToReachIt(t *testing.T) {
 		g.with(func() { g.caller = netip.Addr{} })
 		g.mustRun("b", create("restored"))
 	})
+}
+
+// Bug: once a dormant share was removed or replaced, its target was served again without a look for its sessions.
+func TestFormerDormantDiskIsRefusedWhileASessionTriesToReachIt(t *testing.T) {
+	create := strings.Replace(createShareLine("restored"), ".200/", ".201/", 1) + " --no-wait"
+	remember := func(g *gateways, share *client.Share) {
+		g.at("a", func(_ context.Context, s *server.Server) { s.Shares().Remember(s.Volume("restored").UUID(), share) })
+		time.Sleep(5 * time.Second)
+	}
+	for name, end := range map[string]func(*gateways){
+		"removed":               func(g *gateways) { g.mustRun("b", "share remove restored") },
+		"removed at the source": func(g *gateways) { remember(g, nil) },
+		"replaced": func(g *gateways) {
+			g.mustRun("b", create)
+			g.mustRun("b", "share remove restored --disconnect")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withShare(t, "a,b,c", func(g *gateways) {
+				dormant := g.exported().Share
+				dormant.Serial = strings.Repeat("f", 32)
+				dormant.Target += "-lost"
+				g.mustRun("a", "volume create restored 1MiB --servers a,b,c")
+				remember(g, &dormant)
+				end(g)
+				g.with(func() { g.caller = netip.MustParseAddr("10.0.0.77") })
+				g.wantRefusal(create+" --target "+dormant.Target, "10.0.0.77")
+				g.with(func() { g.caller = netip.Addr{} })
+				g.mustRun("b", create+" --target "+dormant.Target)
+			})
+		})
+	}
 }
 
 func TestShareLeavesItsAddressToAStranger(t *testing.T) {

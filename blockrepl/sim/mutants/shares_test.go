@@ -50,6 +50,9 @@ var sharing = area{"blockrepl", []mutation{
 	{"serve a waiting client after a rollback", test("TestWaitingClientOfAShareMeetsOnlyItsOwnData"), edits{
 		{"case rewritten || share.Replaced:", "case !rewritten && share.Replaced:"},
 	}},
+	{"forget the clients of a dormant share at its removal", test("TestFormerDormantDiskIsRefusedWhileASessionTriesToReachIt"), edits{
+		{"return addDormant(list, dormant)", "return addDormant(list, dormant)[:len(list)]"},
+	}},
 	{"let requests pass while nfsd can end a lock holder's session", test("TestRequestsWaitBeforeNfsdCanEndALockHoldersSession"), edits{
 		{"s.access.suspend(suspends)", "s.access.suspend(suspends && false)"},
 	}},
