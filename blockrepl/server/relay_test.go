@@ -18,7 +18,7 @@ import (
 func TestServerForwardsACommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, servertest.Patient)
-		c.Start(0, 1)
+		c.startLinked(0, 1)
 		c.AwaitHealthy(0, 1)
 		ctx, cancel := context.WithTimeout(servertest.AsRoot(t.Context()), servertest.Timeout)
 		defer cancel()
@@ -58,7 +58,7 @@ func TestServerForwardsACommand(t *testing.T) {
 func TestAnyServerAcceptsACommandForAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, servertest.Patient)
-		c.Start(0, 1, 2)
+		c.startLinked(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		for i, s := range c.Servers {
 			set, code := servertest.Ask[client.SetReport](t, s, http.MethodPost, "/v1/volumes/vol0/set", fmt.Sprintf(`{"keep_bytes":%d}`, (64+i)<<20))
@@ -82,7 +82,7 @@ func TestLostReplyIsNotARefusal(t *testing.T) {
 	for _, after := range []time.Duration{time.Millisecond, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newMemCluster(t, 2, servertest.Patient)
-			c.Start(0, 1)
+			c.startLinked(0, 1)
 			c.AwaitHealthy(0, 1)
 			c.Servers[0].SetHandler(&longDoor{lasts: 3 * time.Hour, canceled: make(chan struct{})})
 			go func() { // ends with the bubble's clock
@@ -95,4 +95,11 @@ func TestLostReplyIsNotARefusal(t *testing.T) {
 			}
 		})
 	}
+}
+
+// startLinked starts servers, and waits until their links have settled. Two servers that dial each other replace their
+// first link, and a command that was forwarded on that link loses its reply.
+func (c *cluster) startLinked(which ...int) {
+	c.Start(which...)
+	synctest.Wait()
 }
