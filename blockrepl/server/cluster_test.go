@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -56,4 +57,11 @@ const (
 // text returns n bytes that compress.
 func text(r *rand.Rand, n int) []byte {
 	return bytes.Repeat([]byte{byte(r.Uint32()), 'a', 'b', 'c'}, n/4+1)[:n]
+}
+
+// startLinked starts servers in a bubble, and waits until their links have settled. Two servers that dial each other replace their
+// first link, and a command that was forwarded on that link loses its reply.
+func (c *cluster) startLinked(which ...int) {
+	c.Start(which...)
+	synctest.Wait()
 }

@@ -234,7 +234,7 @@ func TestManyWritersOnASharedVolume(t *testing.T) {
 func TestResizeReachesEveryServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, servertest.Patient)
-		c.Start(0, 1, 2)
+		c.startLinked(0, 1, 2)
 		cl := c.Connect(1, "client")
 		cl.Write(0, bytes.Repeat([]byte("1"), 512))
 		c.AwaitLinks(2)

@@ -38,7 +38,7 @@ func withLab(t *testing.T, n, copies int, witness bool, f func(t *testing.T, l *
 			}
 		}
 		all := []int{0, 1, 2, 3}
-		l.Start(all[:n]...)
+		l.startLinked(all[:n]...)
 		conn := l.Connect(0, "client")
 		conn.Write(0, l.data)
 		conn.Close()

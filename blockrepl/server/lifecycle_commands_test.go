@@ -349,7 +349,7 @@ func TestServerJoinsAndLeavesByLocalCommands(t *testing.T) {
 func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
-		c.Start(0, 1, 2)
+		c.startLinked(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		q := client.CreateRequest{SizeBytes: servertest.VolumeSize, OnDegraded: "suspend"}
 		if err := c.create(0, "vol1", q); err != nil {

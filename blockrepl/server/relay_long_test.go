@@ -31,7 +31,7 @@ func (d *longDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func TestServerRelaysHoursLongCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, servertest.Patient)
-		c.Start(0, 1)
+		c.startLinked(0, 1)
 		c.AwaitHealthy(0, 1)
 		a, b := c.Servers[0], c.Servers[1]
 		door := &longDoor{lasts: 3 * time.Hour, canceled: make(chan struct{})}

@@ -96,10 +96,3 @@ func TestLostReplyIsNotARefusal(t *testing.T) {
 		})
 	}
 }
-
-// startLinked starts servers, and waits until their links have settled. Two servers that dial each other replace their
-// first link, and a command that was forwarded on that link loses its reply.
-func (c *cluster) startLinked(which ...int) {
-	c.Start(which...)
-	synctest.Wait()
-}

@@ -51,7 +51,7 @@ func TestRemovalAwaitsTheLinkedMembers(t *testing.T) {
 // Bug: the server at which the command was typed made the other checks, and the master none.
 func TestMasterMakesTheChecksThatARemovalDoesNotSkip(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
-		c.Start(0, 1, 2)
+		c.startLinked(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		attach, calls := make(chan struct{}), 0
 		c.Servers[0].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {

@@ -74,7 +74,7 @@ func TestResizeIsRefusedIfAPeerCannotGrow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, servertest.Patient)
 		c.useGrowableImages("ac", func() {})
-		c.Start(0, 1, 2)
+		c.startLinked(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		c.AwaitLinks(0, 1, 2)
 		for asked := range 3 { // b itself, the master, another slave
@@ -98,7 +98,7 @@ func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, servertest.Patient)
 		c.useGrowableImages("a", func() {})
-		c.Start(0, 1)
+		c.startLinked(0, 1)
 		c.AwaitHealthy(0, 1)
 		u, err := c.Vol(1).Image.Usage()
 		if err != nil {

@@ -76,7 +76,7 @@ func TestSnapshotListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		r := servertest.Seeded(t)
-		c.Start(0, 1, 2)
+		c.startLinked(0, 1, 2)
 		cl := c.Connect(1, "client")
 		cl.Write(0, servertest.Noise(r, 64<<10))
 		c.Snapshot(0, "a")
@@ -116,7 +116,7 @@ func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 // A door repeats a query of dirty blocks elsewhere only if the error says that the peer was lost.
 func TestChangesFromALostPeerFailAsALostLink(t *testing.T) {
 	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
-		c.Start(0, 1)
+		c.startLinked(0, 1)
 		c.Connect(0, "db1").Write(0, []byte("1"))
 		c.Snapshot(0, "a")
 		c.Await(1, "the snapshot", func(VolumeStatus) bool { return len(c.Vol(1).PointInTime().Snapshots()) > 0 })

@@ -58,7 +58,7 @@ func TestVerifySkipsOnlyTheHolesOfAllCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
 		c.Volume.Size = 1 << 40
-		c.Start(0, 1, 2)
+		c.startLinked(0, 1, 2)
 		cl := c.Connect(0, "client")
 		cl.Write(5<<30, []byte("data"))
 		c.AwaitHealthy(0, 1, 2)
@@ -316,7 +316,7 @@ func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	inBubble(t, 3, func(o *Options) { o.Archive = &uploader.Options{Store: store} }, func(t *testing.T, c *cluster) {
 		c.Volume.OnDegraded = roster.Majority
-		c.Start(0, 1, 2)
+		c.startLinked(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		c.inheritFinding(1)
 		c.Connect(0, "db1").Write(0, []byte("1"))

@@ -119,7 +119,7 @@ func TestReturningWitnessGetsAnImageOnlyAsACopy(t *testing.T) {
 					return open(o)
 				}
 			})
-			c.Start(0, 1, 2)
+			c.startLinked(0, 1, 2)
 			c.AwaitHealthy(0, 1, 2)
 			if err := c.create(0, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, Witnesses: []string{"c"}, OnDegraded: "suspend"}); err != nil {
 				t.Fatal(err)
