@@ -5,6 +5,7 @@ x-server: &server
   build: {context: .., dockerfile: deploy/Containerfile}
   stop_grace_period: 20s
   restart: unless-stopped
+  cap_add: [SYS_RESOURCE] # so that the dirty pages of a client on this host cannot stop the servers
   environment: &environment
     BLOCKREPL_CLUSTER: compose
     BLOCKREPL_NBD: "0.0.0.0:10809"

@@ -29,12 +29,13 @@ func Main(stampedVersion, stampedCommit, stampedDate string) {
 	if info, ok := debug.ReadBuildInfo(); ok && commit == "" { // built without the Makefile, as by `go install`
 		version, commit, date = builtFrom(info, version)
 	}
+	env := Env{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
 		signal.Ignore(syscall.SIGHUP) // a reload must not kill the process before daemon.Run installs its handler
-		coarsenTimers()
+		env.threadsErr = prepareThreads()
 	}
 	signal.Ignore(syscall.SIGXFSZ) // exceeding the file size limit should be an error, not a crash
-	os.Exit(Run(context.Background(), os.Args[min(1, len(os.Args)):], Env{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}))
+	os.Exit(Run(context.Background(), os.Args[min(1, len(os.Args)):], env))
 }
 
 // Env holds the standard streams and the network transport that one call of Run uses.
@@ -44,6 +45,8 @@ type Env struct {
 	// Transport, if set, carries all requests for an admin address. A command that only asks servers then ignores
 	// this host: its signals, devices and configuration file. Canceling the context stands for Ctrl-C.
 	Transport func(client.Addr) http.RoundTripper
+
+	threadsErr error // the result of prepareThreads, which only Main calls because it changes the whole process
 }
 
 // invocation is one call of Run. The commands find it in their context.

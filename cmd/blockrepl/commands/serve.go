@@ -72,6 +72,7 @@ func serve(c *cli.Context) error {
 		Log:      c.App.ErrWriter,
 		Version:  version,
 		Handover: !c.Bool("no-handover"),
+		SetupErr: invocationOf(c).threadsErr,
 	}
 	if c.Bool("supervised") {
 		o.Supervisor = c.App.Reader

@@ -43,6 +43,7 @@ type Options struct {
 	Log      io.Writer
 	Version  string // reported in the status and the log
 	Handover bool   // hand mastership to a slave on SIGTERM
+	SetupErr error  // a setting of the process that has failed; the server logs it, and starts
 	// Supervisor, if not nil, takes the place of SIGTERM: the server ignores that signal, and stops when reading from
 	// Supervisor ends.
 	Supervisor io.Reader
@@ -66,6 +67,9 @@ func Run(ctx context.Context, o Options) error {
 	d := &process{cfg: cfg, log: newLogger(o.Log, cfg, level), version: o.Version, handover: o.Handover, hups: hups}
 	for _, err := range warnings {
 		d.log.Error("the server starts despite this", "err", err)
+	}
+	if o.SetupErr != nil {
+		d.log.Info("the process is not fully set up", "err", o.SetupErr)
 	}
 	warnOfTypos(d.log, cfg)
 	d.reloads, err = newReloader(cfg, d.log, level, o.Load, d.notify)

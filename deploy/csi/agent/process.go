@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -60,6 +61,10 @@ func (p *process) serve(ctx context.Context, o *options, output io.Writer) error
 	cmd.Stderr = lossy{output}
 	if o.user != os.Getuid() { // drop privileges, because the server faces the network
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(o.user), Gid: uint32(o.user)}}
+		// The server needs this capability only at its start, so that the dirty pages of this node's pods cannot stall it.
+		if hasCapability(unix.CAP_SYS_RESOURCE) {
+			cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_SYS_RESOURCE}
+		}
 	}
 	input, err := cmd.StdinPipe()
 	if err != nil {
@@ -73,6 +78,12 @@ func (p *process) serve(ctx context.Context, o *options, output io.Writer) error
 	p.current.Store(cmd.Process)
 	defer p.current.Store(nil)
 	return cmd.Wait()
+}
+
+func hasCapability(number uint) bool {
+	var sets [2]unix.CapUserData
+	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0])
+	return err == nil && sets[number/32].Permitted&(1<<(number%32)) != 0
 }
 
 // running returns the server's process, or nil. p may be nil.

@@ -47,7 +47,7 @@ func TestServerSetsTimerSlack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if mine < timerSlack && !strings.Contains(string(env), slackTried+"=1") { // a child inherits it
+	if mine < timerSlack && !strings.Contains(string(env), threadsPrepared+"=") { // a child inherits it
 		t.Error("the process did not start again")
 	}
 	if code := s.Stop(t, syscall.SIGTERM); code != 0 {
