@@ -11,7 +11,8 @@ import (
 // gatewayTraces lists all that a gateway makes on its host.
 const gatewayTraces = `ip -oneline address | awk '{print $2, $4}' | grep -v fe80; ip rule; ls /run/blockrepl-shares
 	cat /sys/block/nbd*/backend 2>/dev/null; grep blockrepl-shares /proc/mounts; find /sys/kernel/config/target -name 'iqn.*' -o -name 'iblock_*' 2>/dev/null
-	ls /sys/class/net | grep share; /sbin/tc qdisc | grep clsact; find /sys/kernel/config/nvmet -mindepth 2 -maxdepth 2 2>/dev/null; true`
+	ls /sys/class/net | grep share; /sbin/tc qdisc | grep clsact; find /sys/kernel/config/nvmet -mindepth 2 -maxdepth 2 2>/dev/null
+	grep -sv '^0$' /sys/block/nbd*/bdi/strict_limit /sys/block/nbd*/bdi/min_ratio; grep -sv '^100$' /sys/block/nbd*/bdi/max_ratio; true`
 
 // TestShareServeCleansUpAfterItself runs one gateway with the capabilities of its unit, and with a client on its own host.
 func TestShareServeCleansUpAfterItself(t *testing.T) {

@@ -37,9 +37,15 @@ func TestKernelWriteSurvivesSignals(t *testing.T) {
 // unitCapabilities returns the bounding set of a systemd unit as an argument of setpriv.
 func unitCapabilities(t *testing.T, unit string) string {
 	t.Helper()
-	line := regexp.MustCompile(`(?m)^CapabilityBoundingSet=(.+)$`).FindStringSubmatch(readIfThere("../../../deploy/systemd/" + unit))
+	return unitSetting(t, unit, "CapabilityBoundingSet")
+}
+
+// unitSetting returns any list of capabilities in a systemd unit as an argument of setpriv.
+func unitSetting(t *testing.T, unit, key string) string {
+	t.Helper()
+	line := regexp.MustCompile(`(?m)^` + key + `=(.+)$`).FindStringSubmatch(readIfThere("../../../deploy/systemd/" + unit))
 	if line == nil {
-		t.Fatalf("%s has no bounding set", unit)
+		t.Fatalf("%s has no %s", unit, key)
 	}
 	return "-all" + strings.NewReplacer("cap_", ",+", " ", "").Replace(strings.ToLower(line[1]))
 }

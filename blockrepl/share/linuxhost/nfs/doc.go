@@ -12,7 +12,7 @@
 // A takeover keeps opens and locks, if the client returns within the grace period (grace.go). There are no delegations
 // (delegations.go). Clients resend their uncommitted writes, because each nfsd has a random write verifier. nfsd's cache of
 // replies is lost, so a REMOVE, RENAME or MKDIR that was running during a crash may be executed again, and then fails. Drain
-// prevents that in a planned move.
+// prevents that in a planned move, unless the request outlasts drainTimeMax.
 //
 // A client loses its locks only by its own silence (expiry.go), and not by an outage of the gateway (outage.go) or because
 // nfsd waits for the volume (backlog.go). Until then the gateway renews the client's lease at nfsd (renewal.go).
@@ -25,6 +25,7 @@
 //	volume   the volume's file system
 //	device   a symbolic link to the device
 //	parent   a symbolic link whose text is the index of the host's interface that has the filters of package uplink
+//	was-*    symbolic links whose text is PATH=VALUE, for each setting of the device that throttling.go has changed
 //
 // If these mounts end with a container, the kernel stops nfsd and removes the namespace.
 package nfs

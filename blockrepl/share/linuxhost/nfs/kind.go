@@ -44,6 +44,9 @@ func (d shareDir) volume() string    { return filepath.Join(string(d), "volume")
 func (d shareDir) device() string    { return filepath.Join(string(d), "device") }
 func (d shareDir) parent() string    { return filepath.Join(string(d), "parent") }
 
+// was returns the path of the note about a changed setting of the device.
+func (d shareDir) was(setting string) string { return filepath.Join(string(d), "was-"+setting) }
+
 // nfsd returns the path of one of nfsd's control files, or of their directory.
 func (d shareDir) nfsd(names ...string) string {
 	return filepath.Join(string(d), "nfsd", filepath.Join(names...))
@@ -53,6 +56,9 @@ func (d shareDir) nfsd(names ...string) string {
 func (k *kind) Check(share gateway.Share) error {
 	if _, err := parseSerial(share.Serial); err != nil {
 		return err
+	}
+	if k.isThrottled(share.Serial) {
+		return errThrottled
 	}
 	format, err := formatOf(share)
 	if err != nil {
@@ -80,6 +86,15 @@ func (k *kind) Check(share gateway.Share) error {
 		modules = append(modules, format.name)
 	}
 	return configfs.LoadModules(modules...)
+}
+
+// isThrottled is true only for the share's holder. During an outage the clients on all hosts may reach their limits of dirty
+// pages, and one of these hosts must still take the share.
+func (k *kind) isThrottled(serial string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	s := k.servers[serial]
+	return s != nil && s.throttled.Load()
 }
 
 func needProgram(program, debianPackage string) error {

@@ -48,6 +48,11 @@ const (
 	upkeepInterval = 10 * time.Second
 	// healthInterval is how often the file system and nfsd are examined.
 	healthInterval = time.Second
+	// tricklesMin is how many samples, one in each healthInterval, must find nfsd held back by dirty pages before the share moves.
+	tricklesMin = 5
+	// reservedPercentMax bounds what the shares reserve of the host's limit of dirty pages, because the other disks need the
+	// rest. Further shares reserve nothing.
+	reservedPercentMax = 10
 	// growRetryInterval is the time between attempts to grow a file system.
 	growRetryInterval = 10 * time.Minute
 

@@ -38,6 +38,8 @@ type server struct {
 	watching sync.WaitGroup
 	resized  chan struct{} // wakes runGrowth
 	space    atomic.Pointer[client.ShareSpace]
+	// throttled is set while the host's dirty pages stop nfsd's writes.
+	throttled atomic.Bool
 
 	mu      sync.Mutex
 	failure error // why the export has stopped working
@@ -70,6 +72,7 @@ func (s *server) start(ctx context.Context) (err error) {
 	if s.volume, err = mountVolume(ctx, s.request, s.dir, s.ledger); err != nil {
 		return err
 	}
+	exempt := s.exemptFromThrottling()
 	if s.network, err = makeNetwork(s.dir, s.request.Share.Address, s.request.Link); err != nil {
 		return err
 	}
@@ -88,6 +91,9 @@ func (s *server) start(ctx context.Context) (err error) {
 	s.watching.Go(s.runLeaseWatch)
 	s.watching.Go(s.runBacklogWatch)
 	s.watching.Go(s.runUpkeep)
+	if !exempt {
+		s.watching.Go(s.runThrottlingWatch)
+	}
 	return nil
 }
 
@@ -213,6 +219,7 @@ func (s *server) Drain(ctx context.Context) {
 		}
 		before = now
 	}
+	s.log.Info("requests are still running at the handover, so the next gateway may execute them again")
 }
 
 // runGrowth makes the file system fill the device: at the start, because the volume may have grown while nobody served

@@ -42,6 +42,9 @@ func withdraw(log *slog.Logger, dir shareDir, s *server) error {
 	if s != nil {
 		s.closeFiles()
 	}
+	if err := restoreThrottling(dir); err != nil {
+		return err
+	}
 	return errors.Join(removeMounts(log, dir), removeFilters(dir))
 }
 
