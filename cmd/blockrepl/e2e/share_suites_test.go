@@ -19,15 +19,19 @@ type fileSuite struct {
 
 const verifyingFio = "fio --name=verify --rw=randwrite --bsrange=4k-128k --size=8M --fsync=32 --randrepeat=0 --verify=crc32c --verify_fatal=1 --verify_state_save=0"
 
+// removeAll takes the place of a suite's own clean-up. Linux's NFS client renames an open file that is unlinked to .nfs*, and
+// removes that name in the background after the last close. A restart of a plain nfsd can delay or lose that removal too, and
+// the suite's clean-up then finds a directory not empty, or a name gone.
+const removeAll = `while find . -ignore_readdir_race -name '.nfs*' -print -exec rm -f {} + | grep .; do sleep 0.2; done && rm -r ./*`
+
 var fileSuites = []fileSuite{
 	{name: "fio-buffered", command: verifyingFio + " --ioengine=psync"},
 	{name: "fio-mapped", command: verifyingFio + " --ioengine=mmap"},
-	// dbench cleans up without closing its files. NFS renames those to .nfs*, and dbench may then fail to remove these names too.
-	{name: "dbench", renames: true, command: "dbench --skip-cleanup -c $SUITES/usr/share/dbench/client.txt -D . -t 10 1 && rm -r clients"},
+	{name: "dbench", renames: true, command: "dbench --skip-cleanup -c $SUITES/usr/share/dbench/client.txt -D . -t 10 1 && " + removeAll},
 	// stress-ng ends by counts, because the signal of its timeout fails an open that is waiting out a grace period.
-	{name: "stress-ng", renames: true, command: "stress-ng --temp-path . --verify --hdd 1 --hdd-bytes 4M --hdd-ops 256 " +
-		"--seek 1 --seek-size 4M --seek-ops 200 --fallocate 1 --fallocate-bytes 4M --fallocate-ops 2 --flock 1 --flock-ops 50 " +
-		"--rename 1 --rename-ops 100 --dentry 1 --dentries 64 --dentry-ops 128"},
+	{name: "stress-ng-data", renames: true, command: "stress-ng --temp-path . --verify --keep-files --hdd 1 --hdd-bytes 4M --hdd-ops 256 " +
+		"--seek 1 --seek-size 4M --seek-ops 200 --fallocate 1 --fallocate-bytes 4M --fallocate-ops 2 --flock 1 --flock-ops 50 && " + removeAll},
+	{name: "stress-ng-names", renames: true, command: "stress-ng --temp-path . --verify --rename 1 --rename-ops 100 --dentry 1 --dentries 64 --dentry-ops 128"},
 }
 
 // suiteComplaint matches the wrong results that dbench and stress-ng print without failing.
