@@ -57,3 +57,28 @@ func TestIdleSharesAreForgottenFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestStoredInheritedShareIsForgottenBeforeOlderOnes(t *testing.T) {
+	text, err := os.ReadFile("testdata/stranded-inherited.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var stored directory.Entry
+	if err := json.Unmarshal(text, &stored); err != nil {
+		t.Fatal(err)
+	}
+	metadata, _ := new(directory.Metadata).Merge(stored)
+	want := []StrandedShare{{Serial: "a"}, {Serial: "b", Replaced: true, Inherited: true}, {Serial: "c", Idle: true}}
+	if got := AllStranded(metadata)[0].Shares; !reflect.DeepEqual(got, want) {
+		t.Fatalf("got %+v, want %+v", got, want)
+	}
+	metadata, _ = metadata.Merge(EditStranded(metadata, record.VolumeID{1}, func(list []StrandedShare) []StrandedShare {
+		for len(list) <= strandedMax {
+			list = append(list, StrandedShare{Serial: fmt.Sprint(len(list))})
+		}
+		return list
+	})...)
+	if got := AllStranded(metadata)[0].Shares; got[0].Serial != "a" || got[1].Serial != "c" {
+		t.Errorf("got %+v, want all but the inherited share", got)
+	}
+}
