@@ -54,6 +54,14 @@ func TestShareMovesOnceAndInTime(t *testing.T) {
 		{"cut off from everybody", unplannedMax, func(_ *world, a *host) { a.offServers = true; a.offClients = true }},
 		{"cut off from the servers", unplannedMax, func(_ *world, a *host) { a.offServers = true }},
 		{"cut off from the servers with a quick failover", unplannedMax, func(w *world, a *host) { a.offServers = true; a.process.hung = true; w.lead(w.hosts[1]) }},
+		// In the next two cases only the leases keep two hosts from answering.
+		{"hung and unheard", unplannedMax, func(w *world, a *host) { w.export = tick; w.unheard = true; a.process.hung = true }},
+		{"cut off from the servers and unheard", unplannedMax, func(w *world, a *host) {
+			w.unheard = true
+			a.offServers = true
+			a.process.hung = true
+			w.lead(w.hosts[1])
+		}},
 		{"cut off from the clients", unplannedMax, func(_ *world, a *host) { a.offClients = true }},
 		{"cut off from clients that were off", unplannedMax, func(w *world, a *host) { w.clientOff = true; w.run(time.Minute); a.offClients = true }},
 		{"no carrier", unplannedMax, func(_ *world, a *host) { a.noCarrier = true }},

@@ -9,13 +9,18 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// wantSilence lets time pass, and fails if any host has the address meanwhile.
+// wantSilence lets time pass, and fails if any host has the address meanwhile. A host that claims the address and gives it up
+// within one tick counts too, because its announcement has already drawn the clients away.
 func (w *world) wantSilence(d time.Duration) {
 	w.t.Helper()
+	claims := w.claims
 	for end := w.now + d; w.now < end; w.run(tick) {
 		if slices.ContainsFunc(w.hosts, (*host).hasAddress) {
 			w.failf("a gateway answers at the share's address")
 		}
+	}
+	if w.claims != claims {
+		w.failf("a gateway has claimed the share's address for a moment")
 	}
 }
 

@@ -55,7 +55,9 @@ type world struct {
 	clientOff bool
 	shared    bool // the volume has the option shared
 	stranger  bool // a foreign host answers at the share's address
+	unheard   bool // a search finds no other gateway, because its answers are lost
 	takes     int
+	claims    int // how often a host has begun to answer at the share's address
 	servedAt  time.Duration
 	pause     time.Duration // the longest since the last call of measure
 }
@@ -356,6 +358,7 @@ func (p *process) carryOut(step Step) {
 		if !h.hasAddress() {
 			w.logf("%s answers", p.name)
 			h.earlier = step.Earlier
+			w.claims++
 		}
 		h.addressUntil = w.now + (step.Lease + time.Second - 1).Truncate(time.Second) + w.upTo(kernelLateMax)
 		p.Renewed(w.now, nil)
@@ -382,6 +385,7 @@ func (h *host) hears() string {
 	case h.offClients || h.noCarrier:
 	case h.w.stranger:
 		return "the stranger"
+	case h.w.unheard:
 	case slices.ContainsFunc(h.w.hosts, func(o *host) bool { return o != h && o.hasAddress() && !o.offClients && !o.noCarrier }):
 		return "another gateway"
 	}

@@ -8,10 +8,10 @@ var sharing = area{"blockrepl", []mutation{
 	{"obey the answer to a report of an earlier phase", test("TestOldAnswersAreIgnored"), edits{
 		{"if number <= g.staleThrough {", "if number == 0 {"},
 	}},
-	{"answer while an earlier holder's lease lasts", test("TestShareMovesOnceAndInTime/hung_with_a_quick_successor"), edits{
+	{"answer while an earlier holder's lease lasts", test("TestShareMovesOnceAndInTime/hung_and_unheard"), edits{
 		{"g.answersUntil = m.now + Lease + leaseSlack", "g.answersUntil = m.now"},
 	}},
-	{"forget the leases of the previous master", test("TestShareMovesOnceAndInTime/cut_off_from_the_servers_with_a_quick_failover"), edits{
+	{"forget the leases of the previous master", test("TestShareMovesOnceAndInTime/cut_off_from_the_servers_and_unheard"), edits{
 		{"case g == nil && m.now < m.inheritedLeaseEnd(),", "case g == nil && m.now < m.began,"},
 	}},
 	{"release the volume after a late takeover", test("TestLateTakeoverMakesItsGatewayTheHolder"), edits{
