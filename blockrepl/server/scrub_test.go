@@ -90,6 +90,11 @@ func TestRepairRedoesTheWritesThatAPeerLacks(t *testing.T) {
 		c := l.Connect(0, "client")
 		l.put(c, 8192, []byte("new"))
 		c.WantRead(0, l.data)
+		// The image keeps a write to a block that is already damaged. If a block rots after a write, only the journal has the write.
+		l.put(c, 65536, []byte("newer"))
+		c.WantRead(0, l.data)
+		l.flip(0, 65536+3000)
+		c.WantRead(0, l.data)
 		l.Vol(1).Applier.Resume()
 	})
 }

@@ -40,6 +40,9 @@ func TestPowerCutsOfAServerLeaveEveryBlockChecked(t *testing.T) {
 			cl := c.Connect(0, "client")
 			cl.WantRead(0, want)
 			c.wantSums(0, 0)
+			if s := c.Status(0).Scrub; s != nil && s.RepairedBlocks > 0 {
+				t.Fatalf("a power cut was taken for damage: %+v", s)
+			}
 			for range 12 {
 				off, p := 512*r.Int64N(48), servertest.Noise(r, 512<<r.IntN(5))
 				cl.Write(off, p)
