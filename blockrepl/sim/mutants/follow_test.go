@@ -26,8 +26,11 @@ var following = area{"blockrepl", []mutation{
 	{"give up a zone for the writer", test("TestTowardNeverBringsMembersCloser"), edits{
 		{"case gain < 0:", "case false:"},
 	}},
-	{"take balancing for the operator's promotion", test("TestPromotingTheMasterKeepsItButBalancingDoesNot"), edits{
+	{"take balancing for the operator's promotion", test("TestMoveThatTheClientCarriesOutDoesNotPinTheMaster"), edits{
 		{"PromoteRequest{DryRun: dryRun, Automatic: true}", "PromoteRequest{DryRun: dryRun}"},
+	}},
+	{"take a server's balancing for the operator's promotion", test("TestPromotingTheMasterKeepsItButBalancingDoesNot"), edits{
+		{`url.Values{client.AutomaticParameter: {""}}`, "url.Values{}"},
 	}},
 	{"balance a master away from its writer", test("TestBalanceLeavesAMasterAtItsWriter"), edits{
 		{` && v.MasterStays == "" {`, " {"},

@@ -1,6 +1,7 @@
 package follow_test
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"sync"
@@ -170,6 +171,19 @@ func TestPromotingTheMasterKeepsItButBalancingDoesNot(t *testing.T) {
 		}
 		l.write(0, "vm", "")
 		l.after(70*time.Second, "a")
+	})
+}
+
+// The client takes the steps of a move itself if the server runs release 0.5.0, or if the client names a volume by its uuid.
+func TestMoveThatTheClientCarriesOutDoesNotPinTheMaster(t *testing.T) {
+	inLab(t, 3, client.CreateRequest{Servers: abc, Follow: "master"}, func(t *testing.T, l *lab) {
+		move := client.Move{Volume: "vol0", From: "a", To: "c"}
+		l.Must(nil, move.Carry(t.Context(), func(ctx context.Context, _, volume string, q client.PromoteRequest) (client.PromoteReport, error) {
+			return l.Operator(2).Promote(ctx, volume, q)
+		}))
+		l.after(time.Second, "c")
+		l.write(1, "vm", "")
+		l.after(36*time.Second, "b")
 	})
 }
 
