@@ -25,10 +25,10 @@ var breaks = area{"blockrepl", []mutation{
 	{"inherit across a break", test("TestRepairedBlockLeavesArchiveAndStandby/resync"), edits{
 		{"max(a.v.LastBreak(), a.v.LastLoss())", "a.v.LastLoss()"},
 	}},
-	{"restore a snapshot from a base before a break", test("TestRepairedBlockLeavesArchiveAndStandby/vote"), edits{
+	{"restore a snapshot from a base before a break", test("TestBaseBeforeABreakCoversNoLaterSnapshot"), edits{
 		{"!breaks.Between(p.Base.From.Seq, s.Number)", "true"},
 	}},
-	{"activate a standby unchecked after a break", test("TestRepairedBlockLeavesArchiveAndStandby/vote"), edits{
+	{"activate a standby unchecked after a break", test("TestActivationNamesABreakWithoutReadingTheArchive"), edits{
 		{"uint64(s.Has.Break) > proofOf(s).Number", "false"},
 	}},
 	{"take a snapshot's differences for all changes since", test("TestBaseOfAFetchedSnapshotHasNoLaterData"), edits{
