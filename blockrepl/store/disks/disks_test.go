@@ -271,6 +271,50 @@ func TestTwoNamesForOneDirectoryGiveOneDisk(t *testing.T) {
 	})
 }
 
+// A disk is replaced, serves another server for a while, and returns to its first server under a new name.
+func TestReplacedDiskReturnsUnderAnotherName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, list := onFiles(t)
+		s := start(t, o, list)
+		first, _ := s.Get("d0")
+		s.Close()
+		returned := Config{Name: "d2", Path: filepath.Join(t.TempDir(), "d2")}
+		must(t, os.Rename(first.Path, returned.Path))
+		must(t, os.Mkdir(first.Path, 0o700))
+		must(t, os.WriteFile(filepath.Join(first.Path, markerName), nil, 0o600))
+		s = start(t, o, list)
+
+		left := filepath.Join(imageDirOf(returned.Path, first.ID), "w-00000000002a.img")
+		must(t, os.WriteFile(left, nil, 0o600))
+		must(t, writeSealed(o.Host, filepath.Join(returned.Path, labelName), label{o.Cluster, "b", "d7", first.ID}))
+		must(t, os.WriteFile(filepath.Join(returned.Path, adoptName), nil, 0o600))
+		list = append(list, returned)
+		must(t, s.Configure(list))
+		handle := datadir.ImageFile(o.DataDir, "v")
+		must(t, s.Place(handle, "d2"))
+		check := func(when string) {
+			if at := s.Locate(handle); at != (Location{Disk: "d2", Place: returned.Path}) {
+				t.Errorf("%s: the new image is at %+v", when, at)
+			}
+			if found := s.Found(); len(found) != 1 || found[0].Path != left {
+				t.Errorf("%s: the found images are %+v, want %s", when, found, left)
+			}
+			if problems := CheckRemoval(o, list[1:]); len(problems) > 0 {
+				t.Errorf("%s: the empty disk d0 cannot be removed: %v", when, problems)
+			}
+		}
+		check("after the reload")
+
+		// 0.5.0 has kept the id among the former ones of d0.
+		entries := s.entriesOf(s.all())
+		entries[0].Former = []string{first.ID}
+		s.Close()
+		must(t, s.write(entries))
+		s = start(t, o, list)
+		check("after a start with the file of 0.5.0")
+	})
+}
+
 func TestCheckNamesWhatTheServerWouldRefuse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, list := onFiles(t)

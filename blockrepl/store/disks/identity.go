@@ -118,7 +118,19 @@ func readDiskEntries(files datadir.Files, data string) ([]diskEntry, error) {
 	if m == nil {
 		return nil, err
 	}
+	forgetReturned(m.Disks) // 0.5.0 has not done that before it wrote the file
 	return m.Disks, nil
+}
+
+// forgetReturned removes each id that a disk has now from the former ids of all entries. A replaced disk can return, also
+// under another name, and the images on it must then stop counting as lost.
+func forgetReturned(all []diskEntry) {
+	inUse := func(id string) bool {
+		return slices.ContainsFunc(all, func(r diskEntry) bool { return r.ID == id })
+	}
+	for i := range all {
+		all[i].Former = slices.DeleteFunc(slices.Clone(all[i].Former), inUse) // a running disk shares the slice
+	}
 }
 
 func imageDirOf(path, id string) string { return filepath.Join(path, dirPrefix+id) }

@@ -285,11 +285,12 @@ func (s *Set) identify(d *disk, id string) error {
 	}
 	r := &all[i]
 	if r.ID != "" {
-		r.Former = append(slices.DeleteFunc(slices.Clone(r.Former), func(old string) bool { return old == id }), r.ID)
-		r.Former = r.Former[max(0, len(r.Former)-formerMax):]
+		r.Former = append(slices.Clone(r.Former), r.ID)
 		r.Draining = false
 	}
 	r.ID = id
+	forgetReturned(all)
+	r.Former = r.Former[max(0, len(r.Former)-formerMax):]
 	if err := s.write(all); err != nil {
 		return err
 	}
@@ -301,7 +302,11 @@ func (s *Set) identify(d *disk, id string) error {
 		d.gate = newGate()
 	}
 	d.ID = id
-	d.former = r.Former
+	for _, entry := range all {
+		if other := s.find(entry.Name); other != nil { // Data has an entry, but is not among the disks
+			other.former = entry.Former
+		}
+	}
 	d.Draining = r.Draining
 	d.searched.Store(false)
 	d.examined.Store(false)
