@@ -55,7 +55,7 @@ func (f *fleet) judge(v *fleetVolume, status *replica.Status, step time.Duration
 	case !status.Serving || 2*voters <= len(r.Voters()): // nothing can move, and the volume's state says so
 	case copies >= v.copies && witnesses >= v.witnesses:
 		v.healable, v.unnamed = 0, 0
-	case !f.massOutage() && slices.ContainsFunc(f.machines, func(m *machine) bool { return f.fits(m, v, r, copies < v.copies) }):
+	case !f.massOutage() && slices.ContainsFunc(f.machines, func(m *machine) bool { return f.fits(m, v, status, copies < v.copies) }):
 		v.healable += step
 		open = fmt.Sprintf("%s could be healed: %+v, %+v", v.name, r, f.moveAt(status))
 	default:
@@ -94,7 +94,8 @@ func (f *fleet) sound(m *machine) bool {
 }
 
 // fits reports whether m could become the copy or the witness that a volume lacks.
-func (f *fleet) fits(m *machine, v *fleetVolume, r *roster.Roster, asCopy bool) bool {
+func (f *fleet) fits(m *machine, v *fleetVolume, status *replica.Status, asCopy bool) bool {
+	r := &status.Config.Roster
 	member, is := r.Member(m.id)
 	switch x := &f.faults[m.i]; {
 	case !f.sound(m) || x.drained.Load() || x.imagesHang.Load() || r.HasInSync(m.id):
@@ -104,9 +105,28 @@ func (f *fleet) fits(m *machine, v *fleetVolume, r *roster.Roster, asCopy bool) 
 	case v.ssd.Load() && m.i >= fleetSSDs:
 		return false
 	default:
-		images, capacity := m.process().images(), x.capacity.Load()
-		return capacity < 0 || int64(len(images)) < capacity || slices.ContainsFunc(images, func(name string) bool { return strings.HasPrefix(name, v.name+".") })
+		return f.hasSpace(m, v, status.Size)
 	}
+}
+
+// hasSpace reports whether m has space for a copy of size bytes. A new copy may overwrite the volume's former copy, but
+// that is too small if the volume has grown. In a bubble a former copy counts with the size that the catalog has.
+func (f *fleet) hasSpace(m *machine, v *fleetVolume, size int64) bool {
+	p := m.process()
+	if p == nil {
+		return false
+	}
+	images, capacity := p.images(), f.faults[m.i].capacity.Load()
+	if capacity < 0 || slices.Contains(images, v.name+".img") {
+		return true
+	}
+	free := max(0, capacity-int64(len(images))) * fleetSectors * sector
+	for _, e := range p.srv.Lifecycle().Removed() {
+		if e.Name == v.name && e.IsFormerCopy() {
+			free += e.Size
+		}
+	}
+	return free >= size
 }
 
 // massOutage reports whether healing may pause. All faults of a run fall within ten minutes.
