@@ -100,7 +100,7 @@ func (s *Set) inspect(d *disk) (found inspection) {
 	}
 	want, others := s.expected(d)
 	seen, err := readDiskDir(s.o.Host, d.Path)
-	v := s.judgeWithMounts(want, d.Path, &seen, others)
+	v := s.judgeDir(want, d.Path, &seen, others)
 	if err == nil && v.State == "" {
 		err = s.o.Host.Writable(d.Path)
 	}

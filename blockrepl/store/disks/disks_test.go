@@ -271,7 +271,8 @@ func TestTwoNamesForOneDirectoryGiveOneDisk(t *testing.T) {
 	})
 }
 
-// A disk is replaced, serves another server for a while, and returns to its first server under a new name.
+// Bug: a disk was replaced, served another server for a while, and returned to its first server under a new name. That
+// server took every image on it for lost.
 func TestReplacedDiskReturnsUnderAnotherName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, list := onFiles(t)
@@ -304,14 +305,49 @@ func TestReplacedDiskReturnsUnderAnotherName(t *testing.T) {
 			}
 		}
 		check("after the reload")
+		if file, err := readSealed[disksFile](o.Host, disksPath(o.DataDir)); err != nil || len(file.Disks[0].Former) > 0 {
+			t.Errorf("the file has %+v, %v", file, err)
+		}
 
-		// 0.5.0 has kept the id among the former ones of d0.
+		// 0.5.0 kept the id among the former ones of d0.
 		entries := s.entriesOf(s.all())
 		entries[0].Former = []string{first.ID}
 		s.Close()
 		must(t, s.write(entries))
 		s = start(t, o, list)
 		check("after a start with the file of 0.5.0")
+	})
+}
+
+// Bug: a missing disk came back from another server under a second name. Both names then had one id,
+// and each failed probe of the first name closed the disk's store.
+func TestMissingDiskIsNotAdoptedUnderASecondName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, list := onFiles(t)
+		s, handle := start(t, o, list), datadir.ImageFile(o.DataDir, "v")
+		put(t, s, handle, "d0", "v")
+		first, _ := s.Get("d0")
+		s.Close()
+		second := Config{Name: "d2", Path: filepath.Join(t.TempDir(), "d2")}
+		must(t, os.Rename(first.Path, second.Path))
+		must(t, writeSealed(o.Host, filepath.Join(second.Path, labelName), label{o.Cluster, "b", "d7", first.ID}))
+		must(t, os.WriteFile(filepath.Join(second.Path, adoptName), nil, 0o600))
+
+		both := append(slices.Clone(list), second)
+		if problems, _ := Check(o, both); !strings.Contains(fmt.Sprint(problems), "holds disk d0, whose path is") {
+			t.Errorf("the check finds %v", problems)
+		}
+		s = start(t, o, both)
+		if d, _ := s.Get("d2"); d.State != Wrong || d.ID != "" || !strings.Contains(d.Next.Text, "set the path of disk d0 to "+second.Path) {
+			t.Fatalf("under the second name: %+v", d)
+		}
+
+		list[0].Path = second.Path
+		must(t, s.Configure(list))
+		synctest.Wait()
+		if at := s.Locate(handle); at != (Location{Disk: "d0", Place: second.Path}) {
+			t.Errorf("after the advice was followed, the image is at %+v", at)
+		}
 	})
 }
 

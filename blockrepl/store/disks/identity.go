@@ -118,11 +118,11 @@ func readDiskEntries(files datadir.Files, data string) ([]diskEntry, error) {
 	if m == nil {
 		return nil, err
 	}
-	forgetReturned(m.Disks) // 0.5.0 has not done that before it wrote the file
+	forgetReturned(m.Disks) // release 0.5.0 left the id of a returned disk among the former ids
 	return m.Disks, nil
 }
 
-// forgetReturned removes each id that a disk has now from the former ids of all entries. A replaced disk can return, also
+// forgetReturned removes the current id of every disk from the former ids of all entries. A replaced disk can return, also
 // under another name, and the images on it must then stop counting as lost.
 func forgetReturned(all []diskEntry) {
 	inUse := func(id string) bool {
@@ -244,6 +244,24 @@ func judge(want label, dir string, s *dirContent, others map[string]string) verd
 		return refuse(Wrong, mount+"; "+ifReplaced(dir), "%s holds the former disk %s", dir, l.Name)
 	}
 	return verdict{id: l.ID, relabel: true}
+}
+
+// judgeDir decides like judgeWithMounts whether dir holds the wanted disk. In addition it refuses to give that disk an id
+// that another disk of this server has, because images and stores are found by the id. A lost label, or another server's
+// label, does not show such a conflict.
+func (s *Set) judgeDir(want label, dir string, seen *dirContent, others map[string]string) verdict {
+	v := s.judgeWithMounts(want, dir, seen, others)
+	if v.id == "" || v.id == want.ID {
+		return v
+	}
+	for _, other := range s.entriesOf(s.all()) {
+		if other.ID == v.id {
+			next := pod.Reload(fmt.Sprintf("give disk %s another path, or remove its [[disk]] table; if this is disk %s itself and not a copy of it, also set the path of disk %[2]s to %s",
+				want.Name, other.Name, dir))
+			return verdict{Condition: Condition{Wrong, fmt.Sprintf("%s holds disk %s, whose path is %s", dir, other.Name, other.Place), finding.Manual(next)}}
+		}
+	}
+	return v
 }
 
 func ifReplaced(dir string) string {

@@ -206,7 +206,7 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 	if err != nil || ctx.Err() != nil {
 		return Condition{}, cmp.Or(err, ctx.Err())
 	}
-	v := s.judgeWithMounts(want, c.Path, &seen, others)
+	v := s.judgeDir(want, c.Path, &seen, others)
 	if v.relabel {
 		v, err = s.writeLabel(want, c.Path, others)
 	}
@@ -275,6 +275,7 @@ func (s *Set) writeLabel(want label, dir string, others map[string]string) (verd
 }
 
 // identify durably records id as the id of disk d. The images under the disk's previous id count as lost from then on.
+// If id belongs to a replaced disk, the images under id stop counting as lost.
 func (s *Set) identify(d *disk, id string) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
