@@ -2,6 +2,7 @@ package bubble
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -109,8 +110,8 @@ func (f *fleet) fits(m *machine, v *fleetVolume, status *replica.Status, asCopy 
 	}
 }
 
-// hasSpace reports whether m has space for a copy of size bytes. A new copy may overwrite the volume's former copy, but
-// that is too small if the volume has grown. In a bubble a former copy counts with the size that the catalog has.
+// hasSpace reports whether m has space for a copy of size bytes. A new copy may overwrite the volume's former copy, but the
+// former copy is too small if the volume has grown. A bubble cannot measure images, so the server uses the size in its catalog.
 func (f *fleet) hasSpace(m *machine, v *fleetVolume, size int64) bool {
 	p := m.process()
 	if p == nil {
@@ -122,8 +123,9 @@ func (f *fleet) hasSpace(m *machine, v *fleetVolume, size int64) bool {
 	}
 	free := max(0, capacity-int64(len(images))) * fleetSectors * sector
 	for _, e := range p.srv.Lifecycle().Removed() {
-		if e.Name == v.name && e.IsFormerCopy() {
-			free += e.Size
+		// A former witness has an entry too, but no image.
+		if e.Name == v.name && e.IsFormerCopy() && slices.Contains(images, path.Base(e.Aside(e.Path(dataDir)))) {
+			return free+e.Size >= size
 		}
 	}
 	return free >= size
