@@ -51,21 +51,23 @@ func (ls *Links) exited(ctx context.Context, p *server) bool {
 	return len(addrs) > 0
 }
 
-// refuses reports whether nothing listens at addr.
+// refuses reports whether nothing listens at addr. The listening sockets of a killed process may close last, and the
+// kernel then resets the connections that wait in them. The dial or the first read can meet that reset, so refuses dials
+// again after either.
 func (ls *Links) refuses(ctx context.Context, addr string) bool {
 	for {
 		conn, err := ls.cfg.Net.Dial(ctx, addr)
-		if err != nil {
+		reset := errors.Is(err, syscall.ECONNRESET) || err == nil && closes(ctx, conn)
+		if !reset {
 			return errors.Is(err, syscall.ECONNREFUSED)
 		}
-		if !closes(ctx, conn) || !clock.Sleep(ctx, backoffMin) {
+		if !clock.Sleep(ctx, backoffMin) {
 			return false
 		}
 	}
 }
 
-// closes reports whether the other side closes a new connection at once. The kernel does that while it tears
-// down a killed process, whose listening sockets may close last. A live server waits for the handshake.
+// closes reports whether the other side closes a new connection at once. A live server waits for the handshake.
 func closes(ctx context.Context, conn net.Conn) bool {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })() // ends the read on shutdown

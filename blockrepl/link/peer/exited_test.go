@@ -52,6 +52,32 @@ func TestEveryExitIsReported(t *testing.T) {
 	})
 }
 
+// resettingNet resets dials until the given time, as the kernel does while it closes a killed server's listening socket.
+type resettingNet struct {
+	Net
+	until time.Time
+}
+
+func (n resettingNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if time.Now().Before(n.until) {
+		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNRESET}
+	}
+	return n.Net.Dial(ctx, addr)
+}
+
+// Bug: a reset dial ended the probe, so a takeover after a SIGKILL sometimes waited for peer_timeout.
+func TestProbeDialsAgainAfterAReset(t *testing.T) {
+	for resets, want := range map[time.Duration]bool{backoffMin / 2: true, time.Hour: false} {
+		inBubble(t, func(t *testing.T, n *peertest.Net) {
+			began := time.Now()
+			a := newSide(t, resettingNet{refusingNet{n}, began.Add(resets)}, "a", nil).start()
+			if got := a.Exited(t.Context(), mustID("b")); got != want || time.Since(began) > exitedTimeout {
+				t.Errorf("with resets for %v: exited is %v after %v", resets, got, time.Since(began))
+			}
+		})
+	}
+}
+
 func TestExitIsReportedAfterFlapping(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, b, _ := pair(t, refusingNet{n})
