@@ -351,6 +351,48 @@ func TestMissingDiskIsNotAdoptedUnderASecondName(t *testing.T) {
 	})
 }
 
+// Release 0.5.0 has adopted a missing disk under a second name, and has recorded its id for both names.
+func TestTwoEntriesWithOneIDAreSettled(t *testing.T) {
+	for _, missingFirst := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			o, list := onFiles(t)
+			s, handle := start(t, o, list), datadir.ImageFile(o.DataDir, "v")
+			put(t, s, handle, "d0", "v")
+			entries := s.entriesOf(s.all())
+			s.Close()
+			second := Config{Name: "d2", Path: filepath.Join(t.TempDir(), "d2")}
+			must(t, os.Rename(list[0].Path, second.Path))
+			must(t, os.Mkdir(list[0].Path, 0o700))
+			must(t, writeSealed(o.Host, filepath.Join(second.Path, labelName), label{o.Cluster, o.Server, "d2", entries[0].ID}))
+			entries = append(entries, diskEntry{Name: "d2", ID: entries[0].ID, Place: second.Path})
+			if !missingFirst {
+				slices.Reverse(entries)
+			}
+			must(t, s.write(entries))
+
+			s = start(t, o, append(slices.Clone(list), second))
+			want := Location{Disk: "d2", Place: second.Path}
+			if missingFirst {
+				if d, _ := s.Get("d2"); d.State != Wrong || !strings.Contains(d.Next.Text, "set the path of disk d0 to "+second.Path) {
+					t.Fatalf("under the second name: %+v", d)
+				}
+				list[0].Path, want.Disk = second.Path, "d0"
+				list = append(list, Config{Name: "d2", Path: t.TempDir()})
+			} else {
+				if d, _ := s.Get("d0"); d.State != Missing {
+					t.Errorf("the empty mount point: %+v", d)
+				}
+				list[0] = second
+			}
+			must(t, s.Configure(list))
+			synctest.Wait()
+			if at := s.Locate(handle); at != want {
+				t.Errorf("after the reload, the image is at %+v, want %+v", at, want)
+			}
+		})
+	}
+}
+
 func TestCheckNamesWhatTheServerWouldRefuse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, list := onFiles(t)

@@ -118,16 +118,35 @@ func readDiskEntries(files datadir.Files, data string) ([]diskEntry, error) {
 	if m == nil {
 		return nil, err
 	}
-	forgetReturned(m.Disks) // release 0.5.0 left the id of a returned disk among the former ids
+	// Release 0.5.0 could give two disks one id, and left the id of a returned disk among the former ids.
+	replaceRepeated(m.Disks)
+	forgetReturned(m.Disks)
 	return m.Disks, nil
+}
+
+// replaceRepeated leaves each id to the first entry that has it. A later entry gets an id that no label has, the same at each
+// call. Without any id it would count as a new disk, and would accept an empty mount point.
+func replaceRepeated(all []diskEntry) {
+	for i, r := range all {
+		if holderOf(all[:i], r.ID) != nil {
+			all[i].ID = datadir.SumOfJSON(r.Name + r.ID)[:12]
+		}
+	}
+}
+
+// holderOf returns the entry of the disk that has the given id now, or nil. No two disks may have one id, because images
+// and stores are found by the id.
+func holderOf(all []diskEntry, id string) *diskEntry {
+	if i := slices.IndexFunc(all, func(r diskEntry) bool { return r.ID == id }); i >= 0 && id != "" {
+		return &all[i]
+	}
+	return nil
 }
 
 // forgetReturned removes the current id of every disk from the former ids of all entries. A replaced disk can return, also
 // under another name, and the images on it must then stop counting as lost.
 func forgetReturned(all []diskEntry) {
-	inUse := func(id string) bool {
-		return slices.ContainsFunc(all, func(r diskEntry) bool { return r.ID == id })
-	}
+	inUse := func(id string) bool { return holderOf(all, id) != nil }
 	for i := range all {
 		all[i].Former = slices.DeleteFunc(slices.Clone(all[i].Former), inUse) // a running disk shares the slice
 	}
@@ -234,6 +253,8 @@ func judge(want label, dir string, s *dirContent, others map[string]string) verd
 		return verdict{id: l.ID}
 	case l.Name == want.Name:
 		return refuse(Wrong, mount+"; "+ifReplaced(dir), "%s holds an earlier disk of that name", dir)
+	case l.ID == want.ID: // release 0.5.0 has labeled this disk under a second name
+		return verdict{id: l.ID, relabel: true}
 	}
 	switch at, known := others[l.Name]; {
 	case known && want.ID == "":
@@ -247,19 +268,17 @@ func judge(want label, dir string, s *dirContent, others map[string]string) verd
 }
 
 // judgeDir decides like judgeWithMounts whether dir holds the wanted disk. In addition it refuses to give that disk an id
-// that another disk of this server has, because images and stores are found by the id. A lost label, or another server's
-// label, does not show such a conflict.
+// that another disk of this server has. A lost label, or another server's label, does not show such a conflict.
 func (s *Set) judgeDir(want label, dir string, seen *dirContent, others map[string]string) verdict {
 	v := s.judgeWithMounts(want, dir, seen, others)
-	if v.id == "" || v.id == want.ID {
-		return v
+	id := v.id
+	if l := seen.label; id == "" && l != nil && *l == (label{want.Cluster, want.Server, want.Name, l.ID}) {
+		id = l.ID // the label has this disk's name, but its id may belong to another disk
 	}
-	for _, other := range s.entriesOf(s.all()) {
-		if other.ID == v.id {
-			next := pod.Reload(fmt.Sprintf("give disk %s another path, or remove its [[disk]] table; if this is disk %s itself and not a copy of it, also set the path of disk %[2]s to %s",
-				want.Name, other.Name, dir))
-			return verdict{Condition: Condition{Wrong, fmt.Sprintf("%s holds disk %s, whose path is %s", dir, other.Name, other.Place), finding.Manual(next)}}
-		}
+	if other := holderOf(s.entriesOf(s.all()), id); other != nil && other.Name != want.Name {
+		next := pod.Reload(fmt.Sprintf("give disk %s another path, or remove its [[disk]] table; if this is disk %s itself and not a copy of it, also set the path of disk %[2]s to %s",
+			want.Name, other.Name, dir))
+		return verdict{Condition: Condition{Wrong, fmt.Sprintf("%s holds disk %s, whose path is %s", dir, other.Name, other.Place), finding.Manual(next)}}
 	}
 	return v
 }

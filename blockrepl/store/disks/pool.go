@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
@@ -54,7 +55,7 @@ type poolFacts struct {
 	want       string // the disk's id; "" if it was never seen
 	uuid, knew string // the pool's UUID now, and the one recorded for want ("" if none)
 	inGroup    []string
-	inPool     []string // the disk ids in the names of this server's logical volumes
+	inPool     []string // the disk ids in the names of this server's logical volumes, except those of other disks
 	linked     []string // the disk ids that handles refer to, except those of other disks
 }
 
@@ -92,6 +93,9 @@ func (s *Set) identifyPool(d *disk, pool thinPool) (err error) {
 		if p.inPool, p.inGroup, err = pool.Disks(); err != nil {
 			return err
 		}
+		if p.inPool, err = s.ownIDs(d, p.inPool, p.inGroup); err != nil {
+			return err
+		}
 	}
 	for path, l := range s.scan() {
 		if at, _, _ := s.locate(l); isHandle(path) && l.id != "" && (at.Disk == "" || at.Disk == want.Name) {
@@ -113,6 +117,33 @@ func (s *Set) identifyPool(d *disk, pool thinPool) (err error) {
 	}
 	d.poolUUID = p.uuid
 	return nil
+}
+
+// ownIDs returns inPool without the ids of this server's other disks. It refuses the pool of disk d if the data directory
+// links only to other disks' images in it, as after the pool was renamed. Disk d would look empty, and the operator might
+// destroy it.
+func (s *Set) ownIDs(d *disk, inPool, inGroup []string) (own []string, err error) {
+	now, _ := s.current(d)
+	known, linked := s.entriesOf(s.all()), map[string]bool{}
+	for _, l := range s.scan() {
+		linked[l.id] = true
+	}
+	var user *diskEntry
+	for _, id := range inPool {
+		if other := holderOf(known, id); other == nil || id == now.ID {
+			own = append(own, id)
+		} else if linked[id] {
+			user = other
+		}
+	}
+	if user == nil || slices.Contains(inGroup, now.ID) || slices.ContainsFunc(own, func(id string) bool { return linked[id] }) {
+		return own, nil
+	}
+	why := fmt.Sprintf("%s holds images of disk %s, whose pool is %s", now.Place(), user.Name, user.Place)
+	next := finding.Advise("if pools were renamed, give them their earlier names (lvrename, vgrename), and %s; to keep this pool as disk %s instead: %v",
+		pod.Reload("restore the earlier [[disk]] tables"), now.Name,
+		finding.Asserting("the other disk may be emptied", finding.Run("disk drain", s.o.Server+"/"+user.Name)))
+	return nil, &Error{now.Name, Condition{Wrong, why, next}}
 }
 
 // readPools returns the thin pools' UUIDs by disk id, from DATA/pools. It returns nil if the file cannot be read; a

@@ -99,6 +99,40 @@ func TestPoolThatIsCreatedAgainIsAReplacement(t *testing.T) {
 	}
 }
 
+// Bug: a renamed pool that was added under a second name got the id of the first name.
+func TestPoolDoesNotTakeTheIDOfAnotherDisk(t *testing.T) {
+	o, _ := onFiles(t)
+	s := withPools(t, o, "second", "first")
+	second, first := s.disks[0], s.disks[1]
+	must(t, s.identifyPool(first, fakePool{uuid: "old"}))
+	handle := linkInto(t, o, first, first.ID)
+	renamed := fakePool{uuid: "old", inPool: []string{first.ID}}
+	err := s.identifyPool(second, renamed)
+	if e, ok := errors.AsType[*Error](err); !ok || e.State != Wrong || second.ID != "" {
+		t.Errorf("while the first name uses an image, the second has the id %q, and the error is %v", second.ID, err)
+	}
+	unknown := fmt.Sprintf("%012x", 1) // as after the loss of DATA/disks
+	linkInto(t, o, second, unknown)
+	if own, err := s.ownIDs(second, []string{first.ID, unknown}, nil); err != nil || fmt.Sprint(own) != "["+unknown+"]" {
+		t.Errorf("a pool that also has images of its own has the ids %v, and the error is %v", own, err)
+	}
+	must(t, os.Remove(handle))
+	must(t, s.identifyPool(second, renamed))
+	if second.ID == "" || second.ID == first.ID {
+		t.Errorf("the ids are %q and %q", first.ID, second.ID)
+	}
+}
+
+// The probes of a disk and of its clone can both find that no disk has the id yet.
+func TestOnlyOneOfTwoProbesGetsAnID(t *testing.T) {
+	o, _ := onFiles(t)
+	s, id := withPools(t, o, "disk", "clone"), fmt.Sprintf("%012x", 1)
+	must(t, s.identify(s.disks[0], id))
+	if err := s.identify(s.disks[1], id); err == nil || s.disks[1].ID != "" {
+		t.Errorf("the clone has the id %q, and the error is %v", s.disks[1].ID, err)
+	}
+}
+
 func TestPoolsOfVersion1AreRead(t *testing.T) {
 	o, _ := onFiles(t)
 	s := newSet(o)

@@ -285,6 +285,9 @@ func (s *Set) identify(d *disk, id string) error {
 		return ErrUnknown
 	}
 	r := &all[i]
+	if other := holderOf(all, id); other != nil { // two probes have found the id at the same time, on a disk and on its clone
+		return &Error{d.Name, Condition{Wrong, fmt.Sprintf("%s has the id of disk %s", r.Place, other.Name), finding.Manual("wait for the next probe of the disk")}}
+	}
 	if r.ID != "" {
 		r.Former = append(slices.Clone(r.Former), r.ID)
 		r.Draining = false
