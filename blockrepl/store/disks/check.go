@@ -94,10 +94,8 @@ func (s *Set) inspect(d *disk) (found inspection) {
 	if d.lvm != nil {
 		if err := d.lvm.CheckPool(); err != nil {
 			found.Condition = Condition{Missing, err.Error(), finding.Manual("see docs/servers/lvm.md")}
-		} else if inPool, inGroup, err := d.lvm.Disks(); err == nil {
-			if _, err := s.ownIDs(d, inPool, inGroup); err != nil {
-				found.Condition = s.failure(&d.Config, err)
-			}
+		} else if err := s.checkPoolID(d, d.lvm); err != nil {
+			found.Condition = s.failure(&d.Config, err)
 		}
 		_, found.hint, _ = d.lvm.Images()
 		return found

@@ -140,10 +140,22 @@ func (s *Set) ownIDs(d *disk, inPool, inGroup []string) (own []string, err error
 		return own, nil
 	}
 	why := fmt.Sprintf("%s holds images of disk %s, whose pool is %s", now.Place(), user.Name, user.Place)
-	next := finding.Advise("if pools were renamed, give them their earlier names (lvrename, vgrename), and %s; to keep this pool as disk %s instead: %v",
-		pod.Reload("restore the earlier [[disk]] tables"), now.Name,
-		finding.Asserting("the other disk may be emptied", finding.Run("disk drain", s.o.Server+"/"+user.Name)))
+	next := finding.Manual("if you have renamed pools, rename them back (lvrename, vgrename); " + pod.Reload("restore the earlier [[disk]] tables"))
 	return nil, &Error{now.Name, Condition{Wrong, why, next}}
+}
+
+// checkPoolID returns the refusal that identifyPool would return for the pool of disk d, and changes nothing. It returns nil
+// if lvm does not answer, because a user without privileges may run the check.
+func (s *Set) checkPoolID(d *disk, pool thinPool) error {
+	if uuid, err := pool.UUID(); err == nil && uuid == s.readPools()[s.idOf(d)] {
+		return nil
+	}
+	inPool, inGroup, err := pool.Disks()
+	if err != nil {
+		return nil
+	}
+	_, err = s.ownIDs(d, inPool, inGroup)
+	return err
 }
 
 // readPools returns the thin pools' UUIDs by disk id, from DATA/pools. It returns nil if the file cannot be read; a

@@ -111,6 +111,9 @@ func TestPoolDoesNotTakeTheIDOfAnotherDisk(t *testing.T) {
 	if e, ok := errors.AsType[*Error](err); !ok || e.State != Wrong || second.ID != "" {
 		t.Errorf("while the first name uses an image, the second has the id %q, and the error is %v", second.ID, err)
 	}
+	if got := s.checkPoolID(second, renamed); fmt.Sprint(got) != fmt.Sprint(err) {
+		t.Errorf("the check finds %v, and the server %v", got, err)
+	}
 	unknown := fmt.Sprintf("%012x", 1) // as after the loss of DATA/disks
 	linkInto(t, o, second, unknown)
 	if own, err := s.ownIDs(second, []string{first.ID, unknown}, nil); err != nil || fmt.Sprint(own) != "["+unknown+"]" {
@@ -120,6 +123,10 @@ func TestPoolDoesNotTakeTheIDOfAnotherDisk(t *testing.T) {
 	must(t, s.identifyPool(second, renamed))
 	if second.ID == "" || second.ID == first.ID {
 		t.Errorf("the ids are %q and %q", first.ID, second.ID)
+	}
+	linkInto(t, o, first, first.ID)
+	if err := errors.Join(s.identifyPool(second, renamed), s.checkPoolID(second, renamed)); err != nil {
+		t.Errorf("a pool whose UUID is recorded is refused: %v", err)
 	}
 }
 
