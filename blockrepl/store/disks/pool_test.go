@@ -125,6 +125,7 @@ func TestPoolDoesNotTakeTheIDOfAnotherDisk(t *testing.T) {
 		t.Errorf("the ids are %q and %q", first.ID, second.ID)
 	}
 	linkInto(t, o, first, first.ID)
+	second.poolUUID = "" // as after a restart
 	if err := errors.Join(s.identifyPool(second, renamed), s.checkPoolID(second, renamed)); err != nil {
 		t.Errorf("a pool whose UUID is recorded is refused: %v", err)
 	}
