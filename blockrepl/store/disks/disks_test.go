@@ -373,11 +373,20 @@ func TestTwoEntriesWithOneIDAreSettled(t *testing.T) {
 			s = start(t, o, append(slices.Clone(list), second))
 			want := Location{Disk: "d2", Place: second.Path}
 			if missingFirst {
-				if d, _ := s.Get("d2"); d.State != Wrong || !strings.Contains(d.Next.Text, "set the path of disk d0 to "+second.Path) {
+				d, _ := s.Get("d2")
+				advice := d.Next.Text
+				if d.State != Wrong || !strings.Contains(advice, "set the path of disk d0 to "+second.Path) {
 					t.Fatalf("under the second name: %+v", d)
 				}
 				list[0].Path, want.Disk = second.Path, "d0"
 				list = append(list, Config{Name: "d2", Path: t.TempDir()})
+				must(t, s.Configure(list))
+				synctest.Wait()
+				marker := filepath.Join(second.Path, markerName)
+				if now, _ := s.Get("d0"); now.State != Wrong || !strings.Contains(advice, "touch "+marker) {
+					t.Fatalf("without the marker: %+v, after the advice %q", now, advice)
+				}
+				must(t, os.WriteFile(marker, nil, 0o600))
 			} else {
 				if d, _ := s.Get("d0"); d.State != Missing {
 					t.Errorf("the empty mount point: %+v", d)

@@ -253,7 +253,7 @@ func judge(want label, dir string, s *dirContent, others map[string]string) verd
 		return verdict{id: l.ID}
 	case l.Name == want.Name:
 		return refuse(Wrong, mount+"; "+ifReplaced(dir), "%s holds an earlier disk of that name", dir)
-	case l.ID == want.ID: // release 0.5.0 has labeled this disk under a second name
+	case l.ID == want.ID && replaces: // this disk was labeled under a second name; only the operator knows that it is no old clone
 		return verdict{id: l.ID, relabel: true}
 	}
 	switch at, known := others[l.Name]; {
@@ -276,8 +276,8 @@ func (s *Set) judgeDir(want label, dir string, seen *dirContent, others map[stri
 		id = l.ID // the label has this disk's name, but its id may belong to another disk
 	}
 	if other := holderOf(s.entriesOf(s.all()), id); other != nil && other.Name != want.Name {
-		next := pod.Reload(fmt.Sprintf("give disk %s another path, or remove its [[disk]] table; if this is disk %s itself and not a copy of it, also set the path of disk %[2]s to %s",
-			want.Name, other.Name, dir))
+		next := pod.Reload(fmt.Sprintf("give disk %s another path, or remove its [[disk]] table; if this is disk %s itself and not a copy of it, also run `touch %[4]s`, set the path of disk %[2]s to %[3]s",
+			want.Name, other.Name, dir, filepath.Join(dir, markerName)))
 		return verdict{Condition: Condition{Wrong, fmt.Sprintf("%s holds disk %s, whose path is %s", dir, other.Name, other.Place), finding.Manual(next)}}
 	}
 	return v
