@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -315,7 +316,7 @@ func (v *Volume) awaitsResync(start *saved.Start) bool {
 }
 
 func imageLost(path string) error {
-	return fmt.Errorf("%w: mount its disk or correct the path; if it is lost, make an empty file, as the user that the server runs as, to be filled from another server: touch %s", fs.ErrNotExist, path)
+	return fmt.Errorf("%w: mount its disk or correct the path; if it is lost, make an empty file, as the user that the server runs as, to be filled from another server: touch %s", fs.ErrNotExist, units.ShellWord(path))
 }
 
 // ImageThere returns an error if the image of an existing volume is missing.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
@@ -112,7 +113,7 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 		}
 		listed, _ := s.Directory.Metadata().Volume(id)
 		im := leftover.Image{Kind: leftover.OldImage, Handle: old.Handle, Volume: id, Disk: old.Disk, Away: old.Err != nil, Absent: old.Absent,
-			Title: fmt.Sprintf("the old image of %s on disk %s", cmp.Or(listed.Name, id.String()), old.Disk), Delete: finding.Manual("rm " + old.Path)}
+			Title: fmt.Sprintf("the old image of %s on disk %s", cmp.Or(listed.Name, id.String()), old.Disk), Delete: finding.Manual("rm " + units.ShellWord(old.Path))}
 		if lv, thin := lvm.Target(old.Path); thin {
 			im.Delete = finding.Manual("lvremove " + lv.String())
 		}

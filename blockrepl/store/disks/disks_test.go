@@ -383,7 +383,7 @@ func TestTwoEntriesWithOneIDAreSettled(t *testing.T) {
 				must(t, s.Configure(list))
 				synctest.Wait()
 				marker := filepath.Join(second.Path, markerName)
-				if now, _ := s.Get("d0"); now.State != Wrong || !strings.Contains(advice, "touch "+marker) {
+				if now, _ := s.Get("d0"); now.State != Wrong || !strings.Contains(advice, "touch "+marker) || !strings.Contains(now.Next.Text, "touch "+marker) {
 					t.Fatalf("without the marker: %+v, after the advice %q", now, advice)
 				}
 				must(t, os.WriteFile(marker, nil, 0o600))

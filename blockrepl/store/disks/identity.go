@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
@@ -247,7 +248,7 @@ func judge(want label, dir string, s *dirContent, others map[string]string) verd
 	case (l.Cluster != want.Cluster || l.Server != want.Server) && s.has(adoptName):
 		return verdict{id: l.ID, relabel: true}
 	case l.Cluster != want.Cluster || l.Server != want.Server:
-		return refuse(Wrong, fmt.Sprintf("if the disk has moved to this server: touch %s; otherwise %s", filepath.Join(dir, adoptName), pod.Reload(mount+", or correct its path")),
+		return refuse(Wrong, fmt.Sprintf("if the disk has moved to this server: touch %s; otherwise %s", shellPath(dir, adoptName), pod.Reload(mount+", or correct its path")),
 			"%s holds disk %s of server %s in cluster %s", dir, l.Name, l.Server, l.Cluster)
 	case l.Name == want.Name && (l.ID == want.ID || want.ID == "" || replaces):
 		return verdict{id: l.ID}
@@ -255,6 +256,9 @@ func judge(want label, dir string, s *dirContent, others map[string]string) verd
 		return refuse(Wrong, mount+"; "+ifReplaced(dir), "%s holds an earlier disk of that name", dir)
 	case l.ID == want.ID && replaces: // this disk was labeled under a second name; only the operator knows that it is no old clone
 		return verdict{id: l.ID, relabel: true}
+	case l.ID == want.ID:
+		return refuse(Wrong, fmt.Sprintf("%s; if the directory holds disk %s itself and not a copy of it, type instead: touch %s", pod.Reload(mount+", or correct its path"), want.Name, shellPath(dir, markerName)),
+			"%s has the id of disk %s, but is labeled as disk %s", dir, want.Name, l.Name)
 	}
 	switch at, known := others[l.Name]; {
 	case known && want.ID == "":
@@ -277,12 +281,15 @@ func (s *Set) judgeDir(want label, dir string, seen *dirContent, others map[stri
 	}
 	if other := holderOf(s.entriesOf(s.all()), id); other != nil && other.Name != want.Name {
 		next := pod.Reload(fmt.Sprintf("give disk %s another path, or remove its [[disk]] table; if this is disk %s itself and not a copy of it, also run `touch %[4]s`, set the path of disk %[2]s to %[3]s",
-			want.Name, other.Name, dir, filepath.Join(dir, markerName)))
+			want.Name, other.Name, dir, shellPath(dir, markerName)))
 		return verdict{Condition: Condition{Wrong, fmt.Sprintf("%s holds disk %s, whose path is %s", dir, other.Name, other.Place), finding.Manual(next)}}
 	}
 	return v
 }
 
 func ifReplaced(dir string) string {
-	return "if it is lost, mount a new disk there for the server's user, and type: touch " + filepath.Join(dir, markerName)
+	return "if it is lost, mount a new disk there for the server's user, and type: touch " + shellPath(dir, markerName)
 }
+
+// shellPath returns the path of a file in dir as one word of a command that the operator is advised to type.
+func shellPath(dir, name string) string { return units.ShellWord(filepath.Join(dir, name)) }

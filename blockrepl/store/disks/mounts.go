@@ -71,7 +71,7 @@ func (s *Set) judgeWithMounts(want label, dir string, seen *dirContent, others m
 	case v.relabel && v.id == "": // dir would be labeled as a new, empty disk
 		if point := s.o.Mounts.unmounted(dir); point != "" {
 			return verdict{Condition: Condition{Missing, s.o.Mounts.notMounted(point),
-				finding.Advise("mount %s, or remove that line", point)}}
+				finding.Advise("mount %s, or remove that line", units.ShellWord(point))}}
 		}
 	case v.State == Missing && slices.Contains(s.readBare(), want.ID):
 		if point := s.coveringMount(dir); point != "" {

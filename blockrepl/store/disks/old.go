@@ -109,5 +109,5 @@ func readThin(store *lvm.Store, handle string, off, n int64) ([]byte, error) {
 
 // PutBack returns instructions for the operator on how to bring back a disk that was replaced by an empty one.
 func PutBack(at Location) string {
-	return fmt.Sprintf("mount the disk at %s again, and type: touch %s", at.Place, filepath.Join(at.Place, markerName))
+	return fmt.Sprintf("mount the disk at %s again, and type: touch %s", at.Place, shellPath(at.Place, markerName))
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -187,9 +188,9 @@ func (s *Set) failure(c *Config, err error) Condition {
 	next := repairAdvice(s.o.Server, c)
 	switch {
 	case errors.Is(err, fs.ErrPermission) && pod.Inside(): // the Helm chart's user has only a uid
-		next = finding.Advise("give %s and its content to the server's user, as in: chown -R 65532 %[1]s", c.Path)
+		next = finding.Advise("give %s and its content to the server's user, as in: chown -R 65532 %s", c.Path, units.ShellWord(c.Path))
 	case errors.Is(err, fs.ErrPermission):
-		next = finding.Advise("give %s and its content to the server's user, as in: chown -R blockrepl %[1]s", c.Path)
+		next = finding.Advise("give %s and its content to the server's user, as in: chown -R blockrepl %s", c.Path, units.ShellWord(c.Path))
 	case errors.Is(err, syscall.EROFS) && pod.Inside():
 		next = finding.Advise("if the node's kernel log shows errors, repair the file system and mount it again; otherwise make %s writable in the Helm value servers.volumeMounts", c.Path)
 	case errors.Is(err, syscall.EROFS):
@@ -225,7 +226,7 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 	}
 	dir := imageDirOf(c.Path, v.id)
 	if err = writeProbe(s.o.Host, filepath.Join(dir, probeName)); errors.Is(err, fs.ErrNotExist) {
-		return Condition{Missing, dir + " does not exist", finding.Advise("put the directory back; if its images are lost, type: rm %s && touch %s", filepath.Join(c.Path, labelName), filepath.Join(c.Path, markerName))}, nil
+		return Condition{Missing, dir + " does not exist", finding.Advise("put the directory back; if its images are lost, type: rm %s && touch %s", shellPath(c.Path, labelName), shellPath(c.Path, markerName))}, nil
 	}
 	return Condition{State: OK}, err
 }

@@ -40,3 +40,20 @@ func TestAdviceInAPodNamesTheHelmValueInsteadOfAReload(t *testing.T) {
 		}
 	}
 }
+
+// Without the quotes, the shell would apply the command to /srv/disk, which may be another disk.
+func TestAdvisedCommandsQuoteThePathOfADisk(t *testing.T) {
+	const dir, id = "/srv/disk 2", "aaaaaaaaaaaa"
+	advice := func(seen dirContent) string { return judge(label{"lab", "a", "d0", id}, dir, &seen, nil).Next.Text }
+	for _, c := range []struct{ got, want string }{
+		{advice(dirContent{}), "touch '/srv/disk 2/blockrepl-replace'"},
+		{advice(dirContent{label: &label{"lab", "a", "d1", id}}), "touch '/srv/disk 2/blockrepl-replace'"},
+		{advice(dirContent{label: &label{"lab", "b", "d0", id}}), "touch '/srv/disk 2/blockrepl-adopt'"},
+		{PutBack(Location{Place: dir}), "touch '/srv/disk 2/blockrepl-replace'"},
+		{new(Set).failure(&Config{Name: "d0", Path: dir}, syscall.EACCES).Next.Text, " '/srv/disk 2'"},
+	} {
+		if !strings.Contains(c.got, c.want) {
+			t.Errorf("got %q, want %q in it", c.got, c.want)
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
@@ -171,7 +172,7 @@ func (s *Store) ThinCopy(from, path string) error {
 }
 
 func lost(lv Name, path string) error {
-	return fmt.Errorf("%w: logical volume %s is missing; if it is lost, have it filled from another server by typing, as the server's user: rm %s && touch %[3]s", fs.ErrNotExist, lv, path)
+	return fmt.Errorf("%w: logical volume %s is missing; if it is lost, have it filled from another server by typing, as the server's user: rm %s && touch %[3]s", fs.ErrNotExist, lv, units.ShellWord(path))
 }
 
 // tempLink is the name of a link until it is renamed into place.

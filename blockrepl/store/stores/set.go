@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
@@ -357,7 +358,7 @@ func (s *Set) openJournal(st *Store, dir string, mustExist bool) (*journal.Journ
 
 func missingJournal(disk, dir, storeFile string, err error) error {
 	return &disks.Error{Disk: disk, Condition: disks.Condition{State: disks.Missing, Why: err.Error(),
-		Next: finding.Advise("mount the disk with %s, or put that directory back; if it is lost, type: rm -rf %[1]s %s", dir, storeFile)}}
+		Next: finding.Advise("mount the disk with %s, or put that directory back; if it is lost, type: rm -rf %s %s", dir, units.ShellWord(dir), units.ShellWord(storeFile))}}
 }
 
 func unusableLogHome(c disks.Config, err error) error {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"golang.org/x/sys/unix"
@@ -103,6 +104,6 @@ func findHook(s *checker, p *problems) {
 	case unix.Access(path, unix.X_OK) != nil:
 		p.addf("hook: %s may not be executed by this user; chmod a+x makes it a program", path)
 	case st.Mode().Perm()&0o002 != 0:
-		p.addf("hook: everybody may change %s, and so run any program as the server's user; type: chmod o-w %s", path, path)
+		p.addf("hook: everybody may change %s, and so run any program as the server's user; type: chmod o-w %s", path, units.ShellWord(path))
 	}
 }

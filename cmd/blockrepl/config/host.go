@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"golang.org/x/sys/unix"
@@ -45,7 +46,7 @@ func findDataFiles(s *checker, p *problems) {
 			if dir != s.Data {
 				top = s.journalHome()
 			}
-			p.addf("data %s: %s is not writable for this user. If the server once ran as another user, stop it, then type: chown -R %s %s", s.Data, path, name, top)
+			p.addf("data %s: %s is not writable for this user. If the server once ran as another user, stop it, then type: chown -R %s %s", s.Data, path, name, units.ShellWord(top))
 			return
 		}
 	}

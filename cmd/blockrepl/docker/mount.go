@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
 	"github.com/docker/go-plugins-helpers/volume"
 )
@@ -85,7 +86,7 @@ func (p *plugin) own(ctx context.Context, s *slot, name string, rec *record) (*r
 		return rec, err
 	}
 	if isMounted(p.state.mountPoint(name)) {
-		return rec, fmt.Errorf("the volume's device was detached while in use; stop its containers, and type: umount %s", p.state.mountPoint(name))
+		return rec, fmt.Errorf("the volume's device was detached while in use; stop its containers, and type: umount %s", units.ShellWord(p.state.mountPoint(name)))
 	}
 	s.stopAttacher()
 	v, err := p.reach(ctx, name)
