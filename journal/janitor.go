@@ -29,6 +29,7 @@ type garbage struct {
 	mu    sync.Mutex
 	list  []deletedSpan
 	fresh uint64 // bytes deleted since this log last woke the janitor
+	ever  bool   // the log has deleted records since it was opened, so their tombstones may be in the memtable
 }
 
 // dropped adds deleted key spans, which total n bytes, to the log's garbage list. It wakes the janitor once a
@@ -38,6 +39,7 @@ func (l *Log) dropped(drop []span, n uint64, hasTombstone bool) {
 	g := &l.garbage
 	flushesBefore := w.flushes.Load()
 	g.mu.Lock()
+	g.ever = g.ever || len(drop) > 0
 	for i, d := range drop {
 		if i > 0 {
 			n = 0 // the first span has accounted for all n bytes

@@ -1,7 +1,6 @@
 package journal
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -381,54 +380,6 @@ func (j *Journal) volumesByRecords() (out []record.VolumeID) {
 		ok = it.SeekGE(after(volumeKey(keyRecord, v)))
 	}
 	return out
-}
-
-// DropVolume durably removes all data of a volume. Its Log must not be used afterwards.
-func (j *Journal) DropVolume(v record.VolumeID) error {
-	if err := j.users.enter(); err != nil {
-		return fmt.Errorf("drop volume %s: %w", v, err)
-	}
-	defer j.users.leave()
-	defer j.janitor.noteUse()
-	if err := j.writable(); err != nil {
-		return fmt.Errorf("drop volume %s: %w", v, err)
-	}
-	j.mu.Lock()
-	l := j.logs[v]
-	delete(j.logs, v)
-	j.mu.Unlock()
-	if l != nil { // the janitor may still hold the log, and must neither free its files nor write its state again
-		l.write.Lock()
-		l.large = largeRecords{}
-		l.removed.Store(true)
-		l.write.Unlock()
-		j.janitor.awaitExcise()
-	}
-	b := dbOf(j).NewBatch()
-	for _, prefix := range []byte{keyPack, keyState, keyMeta, keyQuarantine, keyRecord} {
-		lo := volumeKey(prefix, v)
-		if err := b.DeleteRange(lo, after(lo), nil); err != nil {
-			return fmt.Errorf("drop volume %s: %w", v, err)
-		}
-	}
-	files := j.payloads.of(v)
-	for _, f := range files {
-		if err := b.Delete(fileKey(f.number), nil); err != nil {
-			return fmt.Errorf("drop volume %s: %w", v, err)
-		}
-	}
-	if err := await(commitBatch(j, b, true)); err != nil {
-		return fmt.Errorf("drop volume %s: %w", v, err)
-	}
-	j.packs.releaseVolume(v)
-	j.payloads.leave(files)
-	j.recycle()
-	// Free the records now, and not later in the janitor, because the volume may be recreated under the same keys.
-	lo := volumeKey(keyRecord, v)
-	if err := j.free(context.Background(), span{lo, after(lo)}); err != nil {
-		j.o.Logger.Warn("records of a dropped volume could not be freed, and keep taking disk space", "volume", v, "err", err)
-	}
-	return nil
 }
 
 // Free returns how many bytes ordinary writes may still add: the file system's free space minus the reserve. It
