@@ -33,10 +33,11 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	}
 	// Freeing records makes pebble replace its memtable, and all volumes of the journal wait for that. So do it only if
 	// there is something to free. The deletion of one volume drops four logs, of which three often have no record.
+	// Deleted records count too, because they stay in the memtable or in a table until they are freed.
 	records := span{volumeKey(keyRecord, v), after(volumeKey(keyRecord, v))}
-	hadRecords := l != nil && l.garbage.everDeleted() || j.inTables(records) || !j.vacant(records)
+	hasRecordKeys := l != nil && l.garbage.everDeleted() || j.inTables(records) || !j.vacant(records)
 	prefixes := []byte{keyPack, keyState, keyMeta, keyQuarantine}
-	if hadRecords {
+	if hasRecordKeys {
 		prefixes = append(prefixes, keyRecord)
 	}
 	b := dbOf(j).NewBatch()
@@ -58,7 +59,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	j.packs.releaseVolume(v)
 	j.payloads.leave(files)
 	j.recycle()
-	if !hadRecords {
+	if !hasRecordKeys {
 		return nil
 	}
 	// Free the records now, and not later in the janitor, because the volume may be recreated under the same keys.

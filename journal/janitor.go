@@ -29,7 +29,7 @@ type garbage struct {
 	mu    sync.Mutex
 	list  []deletedSpan
 	fresh uint64 // bytes deleted since this log last woke the janitor
-	ever  bool   // the log has deleted records since it was opened, so their tombstones may be in the memtable
+	ever  bool   // list has had an entry, so deleted records or their tombstones may be in the memtable
 }
 
 // dropped adds deleted key spans, which total n bytes, to the log's garbage list. It wakes the janitor once a
