@@ -173,6 +173,9 @@ var packages = sync.OnceValues(func() (map[string][]string, error) {
 	declared := regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
 	found := map[string][]string{}
 	err := filepath.WalkDir(repository, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && path == filepath.Join(repository, "bin") { // `make kube` unpacks the source of the last release there
+			return fs.SkipDir
+		}
 		if err != nil || d.IsDir() || !strings.HasSuffix(path, "_test.go") {
 			return err
 		}
