@@ -16,15 +16,25 @@ export KUBE_TEST_REPO_LIST=$PWD/e2e/images.yaml KUBE_SSH_KEY_PATH=$state/ssh KUB
 never="Windows|ntfs|SELinux|stress|performance|any volume data source${SKIP:+|$SKIP}"
 alone='Disruptive || Serial'
 
-# suite NAME PROCESSES LABELS
+# Each of these tests starts five clones and five pods at once. Beside other tests, that starves the nodes, and the pods miss
+# the suite's three minutes to start. Only their name selects them, and ginkgo runs whatever matches any --focus,
+# so a run with FOCUS leaves them among the others.
+clones='pvc data source in parallel'
+
+# [FOCUS=…] [also_skip=…] suite NAME PROCESSES LABELS
 suite() {
 	"$cache/e2e/ginkgo" --no-color --silence-skips -v --timeout 3h --procs "$2" --label-filter "$3" \
-		--focus "External Storage \[Driver.*${FOCUS:-}" --skip "$never" "$cache/e2e/e2e.test" -- \
+		--focus "External Storage \[Driver.*${FOCUS:-}" --skip "$never${also_skip:+|$also_skip}" "$cache/e2e/e2e.test" -- \
 		-kubeconfig "$KUBECONFIG" -storage.testdriver "$PWD/e2e/driver.yaml" >"$logs/e2e-$1.log" 2>&1 || status=1
 	sed -n '/^Summarizing\|^Ran /,$p' "$logs/e2e-$1.log"
 }
 status=0
-suite parallel "${PROCS:-4}" "!($alone)"
+if [ -z "${FOCUS:-}" ]; then
+	FOCUS=$clones suite clones 1 "!($alone)"
+	also_skip=$clones suite parallel "${PROCS:-4}" "!($alone)"
+else
+	suite parallel "${PROCS:-4}" "!($alone)"
+fi
 suite serial 1 "$alone"
 grep -q '^Ran [1-9]' "$logs"/e2e-{parallel,serial}.log || fail "no test ran"
 exit $status
