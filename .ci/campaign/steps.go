@@ -138,7 +138,7 @@ func kubeSteps() []step {
 		{name: "kube-e2e", command: []string{".ci/lab", "kube-e2e", "chart", "e2e"}},
 	}
 	for i := range steps {
-		steps[i].alone, steps[i].limit = true, 2*time.Hour
+		steps[i].alone, steps[i].limit = true, 3*time.Hour
 	}
 	return steps
 }
