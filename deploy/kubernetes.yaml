@@ -168,6 +168,10 @@ metadata:
   namespace: kube-system
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update, delete]}
+  # The driver resizes a server's pod that waits for room on a full node.
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [""], resources: [pods/resize], verbs: [patch]}
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [blockrepl-server], verbs: [get]}
 ---
 # Source: blockrepl-csi/templates/servers.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -460,8 +464,11 @@ spec:
             - --purge=false
             # The servers join one by one, and an early claim must not get fewer copies.
             - --copies=3
-          # Commands that are typed with `kubectl exec` need it too.
-          env: [{name: BLOCKREPL_CSI_ADMIN, value: "unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811"}]
+          env:
+            # Commands that are typed with `kubectl exec` need it too.
+            - {name: BLOCKREPL_CSI_ADMIN, value: "unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811"}
+            # This is a variable, because an image of 0.5.0 would refuse it as a flag.
+            - {name: BLOCKREPL_CSI_FIT_SERVERS, value: "true"}
           startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
           livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
           readinessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}

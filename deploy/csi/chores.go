@@ -13,18 +13,18 @@ import (
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
-// startLoops starts the background loops that need the Kubernetes API: the recorder of claims, the drain guards and the
-// check of the shares' Services. They end with ctx.
+// startLoops starts the background loops that need the Kubernetes API: the recorder of claims, the drain guards, the
+// fitter of the servers' pods and the check of the shares' Services. They end with ctx.
 // Both replicas of the controller run them, which is safe because each round reads the state anew
 // and corrects what differs, and because the guards coordinate through their ledger.
 func (c *controller) startLoops(ctx context.Context, o options, running *sync.WaitGroup) error {
 	keepsServices := o.shares != "" && o.node == ""
-	if !o.record && o.guards == "" && !keepsServices {
+	if !o.record && o.guards == "" && !o.fitServers && !keepsServices {
 		return nil
 	}
 	api, err := kubeapi.InCluster()
 	if err != nil {
-		return fmt.Errorf("--record-claims, --guards and --shares need Kubernetes: %w", err)
+		return fmt.Errorf("--record-claims, --guards, --fit-servers and --shares need Kubernetes: %w", err)
 	}
 	if o.record {
 		r := &recorder{cluster: c.cluster, api: api, wakeups: make(chan struct{}, 1)}
@@ -37,6 +37,12 @@ func (c *controller) startLoops(ctx context.Context, o options, running *sync.Wa
 		g := &guards{readState: c.readState, newSalt: rand.Text, api: api, log: c.log, namespace: o.guards, image: o.guardImage}
 		running.Go(func() {
 			repeat(ctx, g.round, guardEvery, nil, c.log, "the guard pods, which delay the drain of a node that volumes need, are not up to date")
+		})
+	}
+	if o.fitServers {
+		f := &serverFitter{api: api, log: c.log}
+		running.Go(func() {
+			repeat(ctx, f.round, fitEvery, nil, c.log, "a server's pod on a full node may not start, or not get its requests")
 		})
 	}
 	if keepsServices {

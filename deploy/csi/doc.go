@@ -17,7 +17,8 @@
 //	record.go, recorder.go  the record of a claim in its volume, which the archive keeps; reading it from Kubernetes
 //	guard.go             pods that hold up the drain of a needed node; guard_plan.go decides, and is pure
 //	guard_upgrade.go     taking over from the guards of 0.4.0
-//	chores.go            the loops that run the guards and the recorder
+//	server_requests.go   lowering the requests of a server's pod, so that it starts on a full node
+//	chores.go            the loops that run the guards, the recorder and the fitter of the servers' pods
 //	commands.go, flags.go, manifests.go  the commands for the operator, their flags, and the objects that they print
 //	restore.go, activate.go, adopt.go  three of those commands, which call the admin API
 //	health.go, condition.go  the health of volumes, in both forms that CSI has had

@@ -320,8 +320,9 @@ spec:
             - --shares=blockrepl-shares
             - --probes=127.0.0.1:10813
             - --purge=false
-          # Commands that are typed with `kubectl exec` need it too.
-          env: [{name: BLOCKREPL_CSI_ADMIN, value: "unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811"}]
+          env:
+            # Commands that are typed with `kubectl exec` need it too.
+            - {name: BLOCKREPL_CSI_ADMIN, value: "unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811"}
           startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
           livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
           readinessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}

@@ -47,6 +47,13 @@ const (
 	recordEvery = time.Minute
 	guardEvery  = 15 * time.Second
 	roundGap    = 5 * time.Second
+	// fitEvery is the interval at which the controller looks for a server's pod that waits for room on its node.
+	fitEvery = 10 * time.Second
+	// lowerAfter is the age from which such a pod gets lower requests. It exceeds a pod's default grace period, so that
+	// evicted pods that can stop have usually done so. raiseAfter is how long its server then runs before the requests
+	// are raised again, so that the evicted pods that were waiting for the server can stop.
+	lowerAfter = 35 * time.Second
+	raiseAfter = 20 * time.Second
 	// guardStart is how long a guard pod may be Pending before its node gets a warning event.
 	guardStart = time.Minute
 	// oldBudgetSpared is how long after its creation the budget of 0.4.0 is not deleted, so that a rollback can finish.

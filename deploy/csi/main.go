@@ -44,6 +44,8 @@ OPTIONS:
    --record-claims           in Kubernetes, note each claim in its volume, and so in the archive
    --guards NAMESPACE        in Kubernetes, keep pods there that hold up the drain of a needed node
    --guard-image IMAGE       the image of those pods
+   --fit-servers             in Kubernetes, lower the requests of a server's pod until it has
+                             started on a full node
    --shares NAMESPACE        in Kubernetes, keep the Services of ReadWriteMany file systems there
    --addresses IP,...        with --node and --shares, where other nodes reach this one
    --run-dir DIR             with --node and --shares, keep mounts and passphrases there, in memory
@@ -74,6 +76,7 @@ type options struct {
 	record     bool
 	guards     string // the namespace of the guard pods; "" for none
 	guardImage string
+	fitServers bool
 	shares     string       // the namespace of the shares' Services; "" for no shares
 	addresses  []netip.Addr // of this node
 	runDir     string
@@ -120,6 +123,7 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 	flags.BoolVar(&o.record, "record-claims", false, "")
 	flags.StringVar(&o.guards, "guards", "", "")
 	flags.StringVar(&o.guardImage, "guard-image", "", "")
+	flags.BoolVar(&o.fitServers, "fit-servers", false, "")
 	flags.StringVar(&o.shares, "shares", "", "")
 	addresses := flags.String("addresses", "", "")
 	flags.StringVar(&o.runDir, "run-dir", "/run/blockrepl-csi", "")

@@ -152,11 +152,11 @@ claim() {
  accessModes: [${access:-ReadWriteOnce}], resources: {requests: {storage: $2}}, ${3:-}}}"
 }
 
-# [node=…] [use=…] [run=…] [pod_image=…] pod NAME CLAIM [MORE OF ITS SPEC]
+# [node=…] [use=…] [run=…] [pod_image=…] [grace=…] pod NAME CLAIM [MORE OF ITS SPEC]
 pod() {
 	local mount='volumeMounts: [{name: v, mountPath: /data}]'
 	apply <<<"---
-{apiVersion: v1, kind: Pod, metadata: {name: $1}, spec: {terminationGracePeriodSeconds: 1, automountServiceAccountToken: false,
+{apiVersion: v1, kind: Pod, metadata: {name: $1}, spec: {terminationGracePeriodSeconds: ${grace:-1}, automountServiceAccountToken: false,
  nodeSelector: {${node:+kubernetes.io/hostname: $node}}, volumes: [{name: v, persistentVolumeClaim: {claimName: $2}}],
  containers: [{name: c, image: '${pod_image:-localhost/busybox:lab}', command: [sh, -ec, '${run:-sleep infinity}'], ${use:-$mount}}], ${3:-}}}"
 }

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -85,6 +86,10 @@ func (k *Client) Get(ctx context.Context, path string, out any) error {
 	return k.Do(ctx, http.MethodGet, path, nil, out)
 }
 
+// StrategicPatch is the body of a PATCH that changes single items of a list, such as one container of a pod. Any other
+// body of a PATCH replaces each list that it names.
+type StrategicPatch map[string]any
+
 // Do sends a request, with in as its body unless that is nil, and decodes the answer into out.
 func (k *Client) Do(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, apiWait)
@@ -105,7 +110,9 @@ func (k *Client) Do(ctx context.Context, method, path string, in, out any) error
 	}
 	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	req.Header.Set("Content-Type", "application/json")
-	if method == http.MethodPatch {
+	if _, strategic := in.(StrategicPatch); strategic {
+		req.Header.Set("Content-Type", "application/strategic-merge-patch+json")
+	} else if method == http.MethodPatch {
 		req.Header.Set("Content-Type", "application/merge-patch+json")
 	}
 	resp, err := k.HTTP.Do(req)
@@ -150,8 +157,14 @@ func Update[V string | []byte](ctx context.Context, k *Client, path string, edit
 }
 
 // List returns all objects at a path.
-func List[T any](ctx context.Context, k *Client, path string) (all []T, err error) {
+func List[T any](ctx context.Context, k *Client, path string) ([]T, error) {
+	return Select[T](ctx, k, path, nil)
+}
+
+// Select returns the objects at a path that match the selectors, which are labelSelector and fieldSelector.
+func Select[T any](ctx context.Context, k *Client, path string, selectors url.Values) (all []T, err error) {
 	query := url.Values{"limit": {strconv.Itoa(pageItems)}}
+	maps.Copy(query, selectors)
 	for range pagesMax {
 		var page struct {
 			Metadata struct{ Continue string }

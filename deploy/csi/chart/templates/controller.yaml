@@ -66,8 +66,13 @@ spec:
             # The servers join one by one, and an early claim must not get fewer copies.
             - --copies=3
             {{- end }}
-          # Commands that are typed with `kubectl exec` need it too.
-          env: [{name: BLOCKREPL_CSI_ADMIN, value: {{ include "admin" . | quote }}}]
+          env:
+            # Commands that are typed with `kubectl exec` need it too.
+            - {name: BLOCKREPL_CSI_ADMIN, value: {{ include "admin" . | quote }}}
+            {{- if include "runsServers" . }}
+            # This is a variable, because an image of 0.5.0 would refuse it as a flag.
+            - {name: BLOCKREPL_CSI_FIT_SERVERS, value: "true"}
+            {{- end }}
           {{- include "probes" $port | nindent 10 }}
           {{- if $socket }}
           # The socket belongs to the server's user.
