@@ -32,8 +32,9 @@ const (
 	serverLabels    = "app.kubernetes.io/name=blockrepl-csi,app.kubernetes.io/component=server"
 )
 
-// loweredRequests fit on a full node. The one byte of memory keeps the pod's QoS class, which a resize must not
-// change. That byte also marks the pod, so that a controller that has restarted finds it.
+// loweredRequests fit on a node whose CPU or memory is used up, but not on one that runs its maximum number of pods.
+// The one byte of memory keeps the pod's QoS class, which a resize must not change. That byte also marks the pod, so
+// that a controller that has restarted finds it.
 var loweredRequests = amounts{CPU: "0", Memory: "1"}
 
 // amounts are a container's requests or limits, as Kubernetes writes them; "" for none.
@@ -121,7 +122,7 @@ func (f *serverFitter) round(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list the servers' pods: %w", err)
 	}
-	// A waiting pod counts too, because a resize whose answer is lost may have worked.
+	// A waiting pod clears noneLowered too, because this round or the other controller may be about to lower that pod.
 	f.noneLowered = !slices.ContainsFunc(pods, func(p serverPod) bool { return p.lowered() || p.waitsForEvictedPods() })
 	var errs []error
 	for _, pod := range pods {
