@@ -31,7 +31,7 @@ spec:
     matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical]}]
 ---
 # Source: blockrepl-csi/templates/rbac.yaml
-# The sidecars use the API, and the driver lists volumes and claims. None of them may read secrets: kubelet hands the passphrase to the node.
+# The sidecars use the API, and the driver lists volumes, claims and pods. None of them may read secrets: kubelet hands the passphrase to the node.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -122,6 +122,8 @@ rules:
   - {apiGroups: [storage.k8s.io], resources: [storageclasses, csinodes, volumeattributesclasses], verbs: [get, list, watch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch]}
+  # The driver deletes a pod that has taken the room of a server or driver on a full node.
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
 ---
 # Source: blockrepl-csi/templates/servers.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -467,7 +469,8 @@ spec:
           env:
             # Commands that are typed with `kubectl exec` need it too.
             - {name: BLOCKREPL_CSI_ADMIN, value: "unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811"}
-            # This is a variable, because an image of 0.5.0 would refuse it as a flag.
+            # The settings below are variables, because an image of 0.5.0 would refuse them as flags.
+            - {name: BLOCKREPL_CSI_MAKE_ROOM, value: "true"}
             - {name: BLOCKREPL_CSI_FIT_SERVERS, value: "true"}
           startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
           livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}

@@ -317,9 +317,7 @@ func (g *guards) warn(ctx context.Context, warnings map[string]string) (err erro
 		if text := warnings[node]; g.warned[node] != text {
 			g.log.Warn("drain guard", "node", node, "warning", text)
 			// The event's uid is the node's name, because `kubectl describe node` searches for that.
-			event := object{"metadata": object{"generateName": guardPrefix}, "involvedObject": object{"kind": "Node", "name": node, "uid": node},
-				"type": "Warning", "reason": "DrainGuard", "message": text, "source": object{"component": driverName}, "firstTimestamp": time.Now().UTC().Format(time.RFC3339)}
-			if failed := g.api.Do(ctx, http.MethodPost, "/api/v1/namespaces/default/events", event, new(struct{})); failed != nil {
+			if failed := postWarning(ctx, g.api, reference{Kind: "Node", Name: node, UID: node}, "DrainGuard", text); failed != nil {
 				err = cmp.Or(err, failed)
 				delete(warnings, node) // so that the next round sends the warning again
 			}

@@ -47,13 +47,21 @@ const (
 	recordEvery = time.Minute
 	guardEvery  = 15 * time.Second
 	roundGap    = 5 * time.Second
-	// fitEvery is the interval at which the controller looks for a server's pod that waits for room on its node.
+	// fitEvery is the interval at which the controller looks for a pod of a server or driver that waits for room on its node.
 	fitEvery = 10 * time.Second
-	// lowerAfter is the age from which such a pod gets lower requests. It exceeds a pod's default grace period, so that
-	// evicted pods that can stop have usually done so. raiseAfter is how long its server then runs before the requests
-	// are raised again, so that the evicted pods that were waiting for the server can stop.
+	// lowerAfter is the age from which such a pod of a server gets lower requests. It exceeds a pod's default grace period, so that
+	// evicted pods that can stop have usually done so. raiseAfter is how long its server and its node's driver then run
+	// before the requests are raised again, so that the evicted pods that were waiting for their volumes can stop.
 	lowerAfter = 35 * time.Second
 	raiseAfter = 20 * time.Second
+	// deleteAfter is how long another pod must have been chosen for a waiting pod before the controller deletes it. By
+	// then lower requests have had their chance, and so has the previous deletion, because a deleted pod gets at most
+	// deleteGraceSecondsMax to stop.
+	deleteAfter           = time.Minute
+	deleteGraceSecondsMax = 30
+	// deletionsMax bounds the pods that are deleted for one waiting pod, because deletions may not help at all, as when the
+	// scheduler is down.
+	deletionsMax = 10
 	// guardStart is how long a guard pod may be Pending before its node gets a warning event.
 	guardStart = time.Minute
 	// oldBudgetSpared is how long after its creation the budget of 0.4.0 is not deleted, so that a rollback can finish.

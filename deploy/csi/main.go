@@ -46,6 +46,7 @@ OPTIONS:
    --guard-image IMAGE       the image of those pods
    --fit-servers             in Kubernetes, lower the requests of a server's pod until it has
                              started on a full node
+   --make-room               in Kubernetes, delete a pod that keeps a server or driver off a full node
    --shares NAMESPACE        in Kubernetes, keep the Services of ReadWriteMany file systems there
    --addresses IP,...        with --node and --shares, where other nodes reach this one
    --run-dir DIR             with --node and --shares, keep mounts and passphrases there, in memory
@@ -77,6 +78,7 @@ type options struct {
 	guards     string // the namespace of the guard pods; "" for none
 	guardImage string
 	fitServers bool
+	makeRoom   bool
 	shares     string       // the namespace of the shares' Services; "" for no shares
 	addresses  []netip.Addr // of this node
 	runDir     string
@@ -124,6 +126,7 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 	flags.StringVar(&o.guards, "guards", "", "")
 	flags.StringVar(&o.guardImage, "guard-image", "", "")
 	flags.BoolVar(&o.fitServers, "fit-servers", false, "")
+	flags.BoolVar(&o.makeRoom, "make-room", false, "")
 	flags.StringVar(&o.shares, "shares", "", "")
 	addresses := flags.String("addresses", "", "")
 	flags.StringVar(&o.runDir, "run-dir", "/run/blockrepl-csi", "")

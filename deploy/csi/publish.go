@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"errors"
 	"os"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	mount "k8s.io/mount-utils"
@@ -22,6 +24,9 @@ func (n *node) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolumeRe
 	}
 	if q.GetStagingTargetPath() == "" {
 		return nil, status.Error(codes.FailedPrecondition, "staging_target_path is missing")
+	}
+	if err := n.refuseWithoutServer(ctx, canonical(q.GetTargetPath())); err != nil {
+		return nil, err
 	}
 	if grantsShare(q.GetPublishContext()) {
 		return &csi.NodePublishVolumeResponse{}, n.publishShare(ctx, q)
@@ -42,6 +47,24 @@ func (n *node) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolumeRe
 	}
 	a.readOnly = a.readOnly || q.GetReadonly()
 	return &csi.NodePublishVolumeResponse{}, n.publish(d, staging, canonical(q.GetTargetPath()), a)
+}
+
+// refuseWithoutServer refuses a new mount at target while the node's server does not run. The pod would start with a volume
+// that cannot answer, and then could not stop, although it may hold the room that the server's new pod needs; see room.go.
+// A share is refused too, because the controller deletes no pod that runs with any of our volumes. A server that is only
+// slow causes no refusal.
+//
+// The call neither waits nor reports Unavailable. After that code or an interrupted call, kubelet assumes that the mount
+// may exist, and keeps the deleted pod's room until a driver has unpublished it. But the driver may be waiting for that room.
+func (n *node) refuseWithoutServer(ctx context.Context, target string) error {
+	down := n.ping(ctx)
+	if !errors.Is(down, unix.ECONNREFUSED) && !errors.Is(down, unix.ENOENT) {
+		return nil
+	}
+	if table, err := readMounts(); err != nil || table.at(target) != nil {
+		return err
+	}
+	return status.Error(codes.FailedPrecondition, errorText(down))
 }
 
 // publish binds the volume to target. d is nil if the volume is not attached.

@@ -23,16 +23,19 @@ import (
 // half times its grace period, and start no server meanwhile.
 //
 // The price is that a lowered pod holds no room. If the room is taken when the requests are raised, by an evicted pod
-// that is still stopping or by a new pod, kubelet evicts pods of its own choice. They can stop, because the server runs.
+// that is still stopping or by a new pod, kubelet evicts pods of its own choice. They can stop, because the requests
+// are raised only while both the server and the node's driver run.
 
-// These name the chart's DaemonSet, its container and its pods.
+// These name the chart's DaemonSet of the servers, its container and its pods, and the same for the nodes' drivers.
 const (
 	serverSet       = "blockrepl-server"
 	serverContainer = "server"
 	serverLabels    = "app.kubernetes.io/name=blockrepl-csi,app.kubernetes.io/component=server"
+	driverContainer = "driver"
+	driverLabels    = "app.kubernetes.io/name=blockrepl-csi,app.kubernetes.io/component=node"
 )
 
-// loweredRequests fit on a node whose CPU or memory is used up, but not on one that runs its maximum number of pods.
+// loweredRequests fit on a node whose CPU or memory is used up. For a node that runs its maximum number of pods, see room.go.
 // The one byte of memory keeps the pod's QoS class, which a resize must not change. That byte also marks the pod, so
 // that a controller that has restarted finds it.
 var loweredRequests = amounts{CPU: "0", Memory: "1"}
@@ -43,7 +46,8 @@ type amounts struct {
 	Memory string `json:"memory"`
 }
 
-// serverPod and serverSpec are the parts that the fitter reads of a server's pod, and of its spec.
+// serverPod and serverSpec are the parts that the fitter reads of a server's pod, and of its spec. It reads a
+// driver's pod with the same types.
 type (
 	serverPod struct {
 		Metadata struct {
@@ -92,9 +96,14 @@ func (p serverPod) dueForLowering(now time.Time) bool {
 
 // dueForRaising does not wait until the pod is ready, because a server needs its share of the CPU to catch up.
 func (p serverPod) dueForRaising(now time.Time) bool {
+	return p.lowered() && p.hasRun(serverContainer, now)
+}
+
+// hasRun reports whether a container of the pod has been running for raiseAfter, and is not about to stop.
+func (p serverPod) hasRun(container string, now time.Time) bool {
 	for _, c := range p.Status.ContainerStatuses {
-		if started := c.State.Running.StartedAt; c.Name == serverContainer && !started.IsZero() {
-			return p.lowered() && p.Metadata.DeletionTimestamp.IsZero() && now.Sub(started) >= raiseAfter
+		if started := c.State.Running.StartedAt; c.Name == container && !started.IsZero() {
+			return p.Metadata.DeletionTimestamp.IsZero() && now.Sub(started) >= raiseAfter
 		}
 	}
 	return false
@@ -136,8 +145,16 @@ func (f *serverFitter) round(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// raise gives a pod the requests of the DaemonSet.
+// raise gives a pod the requests of the DaemonSet, once its node's driver has run long enough to reconnect the devices.
 func (f *serverFitter) raise(ctx context.Context, pod serverPod) error {
+	selectors := url.Values{"labelSelector": {driverLabels}, "fieldSelector": {"spec.nodeName=" + pod.Spec.NodeName}}
+	drivers, err := kubeapi.Select[serverPod](ctx, f.api, f.podsPath(), selectors)
+	if err != nil {
+		return fmt.Errorf("find the driver on the node %s: %w", pod.Spec.NodeName, err)
+	}
+	if !slices.ContainsFunc(drivers, func(p serverPod) bool { return p.hasRun(driverContainer, time.Now()) }) {
+		return nil
+	}
 	var set struct {
 		Spec struct{ Template struct{ Spec serverSpec } }
 	}

@@ -22,6 +22,7 @@ type oneServerPod struct {
 	requests                  amounts
 	node, nominated           string
 	created, started, deleted time.Time
+	driverStarted             time.Time // on node1; zero while it has no running driver
 	version                   int
 	answer                    int  // the status of the answer to a resize; 0 for success
 	listedAll                 bool // whether the last list included pods that have a node
@@ -29,10 +30,16 @@ type oneServerPod struct {
 
 func newServerPod(t *testing.T) *oneServerPod {
 	requests := amounts{CPU: "500m", Memory: "128Mi"}
-	return &oneServerPod{t: t, template: object{"requests": requests}, requests: requests, created: time.Now().Add(-time.Hour)}
+	hourAgo := time.Now().Add(-time.Hour)
+	return &oneServerPod{t: t, template: object{"requests": requests}, requests: requests, created: hourAgo, driverStarted: hourAgo}
 }
 
 func (k *oneServerPod) list(w http.ResponseWriter, r *http.Request) {
+	if q := r.URL.Query(); q.Get("labelSelector") == driverLabels && q.Get("fieldSelector") == "spec.nodeName=node1" {
+		statuses := []object{{"name": "driver", "state": object{"running": object{"startedAt": k.driverStarted}}}}
+		check(k.t, json.NewEncoder(w).Encode(object{"items": []object{{"status": object{"containerStatuses": statuses}}}}))
+		return
+	}
 	k.listedAll = r.URL.Query().Get("fieldSelector") != "spec.nodeName="
 	var items []object
 	if r.URL.Query().Get("labelSelector") == serverLabels && (k.listedAll || k.node == "") {
@@ -71,13 +78,17 @@ func (k *oneServerPod) newFitter() *serverFitter {
 		spec := object{"containers": []object{{"name": "server", "resources": k.template}}}
 		check(k.t, json.NewEncoder(w).Encode(object{"spec": object{"template": object{"spec": spec}}}))
 	})
+	return &serverFitter{api: apiOf(routes), log: slog.New(slog.DiscardHandler)}
+}
+
+// apiOf returns the client of a pod in the namespace "storage", whose requests go straight to routes.
+func apiOf(routes http.Handler) *kubeapi.Client {
 	send := func(r *http.Request) (*http.Response, error) {
 		w := httptest.NewRecorder()
 		routes.ServeHTTP(w, r)
 		return w.Result(), nil
 	}
-	api := &kubeapi.Client{Base: "http://model", Namespace: "storage", TokenFile: os.DevNull, HTTP: &http.Client{Transport: transport(send)}}
-	return &serverFitter{api: api, log: slog.New(slog.DiscardHandler)}
+	return &kubeapi.Client{Base: "http://model", Namespace: "storage", TokenFile: os.DevNull, HTTP: &http.Client{Transport: transport(send)}}
 }
 
 // wantAfterRound plays a round, and checks the pod's requests.
@@ -123,6 +134,18 @@ func TestNoPodIsEvictedForAServerThatIsEnding(t *testing.T) {
 	k.wantAfterRound(k.newFitter(), "while it is deleted", loweredRequests)
 }
 
+// Without the driver, a writer that kubelet evicts cannot stop, and kubelet would not start the driver meanwhile.
+func TestNoPodIsEvictedForAServerBeforeItsDriverRuns(t *testing.T) {
+	k := newServerPod(t)
+	f, whole := k.newFitter(), k.requests
+	k.requests, k.node, k.started, k.driverStarted = loweredRequests, "node1", k.created, time.Time{}
+	k.wantAfterRound(f, "without a driver", loweredRequests)
+	k.driverStarted = time.Now().Add(time.Hour)
+	k.wantAfterRound(f, "before the driver has run for long enough", loweredRequests)
+	k.driverStarted = k.created
+	k.wantAfterRound(f, "when the driver runs", whole)
+}
+
 func TestNewControllerRaisesALoweredServer(t *testing.T) {
 	for _, c := range []struct {
 		template object
@@ -132,7 +155,8 @@ func TestNewControllerRaisesALoweredServer(t *testing.T) {
 		{object{"requests": object{"cpu": "2"}, "limits": object{"memory": "2Gi"}}, amounts{"2", "2Gi"}},
 		{object{"requests": object{"cpu": "2"}}, amounts{"2", "0"}},
 	} {
-		k := &oneServerPod{t: t, template: c.template, requests: loweredRequests, node: "node1", started: time.Now().Add(-time.Hour)}
+		k := newServerPod(t)
+		k.template, k.requests, k.node, k.started = c.template, loweredRequests, "node1", k.created
 		k.wantAfterRound(k.newFitter(), fmt.Sprint("with ", c.template), c.want)
 	}
 }

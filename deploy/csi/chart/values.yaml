@@ -62,6 +62,9 @@ controller:
   tolerations: []
   # Free a deleted volume's space at once. Otherwise it can be restored for seven days.
   purge: false
+  # Delete a pod that keeps a restarted server or driver off a full node, whose volumes would otherwise wait for you.
+  # The controller may then list and delete all pods; see docs/kubernetes/kubernetes-full-nodes.md.
+  makeRoom: true
 
 # `kubectl drain` and autoscalers wait while a volume cannot do without the node; see docs/kubernetes/kubernetes-servers.md.
 drainGuard:

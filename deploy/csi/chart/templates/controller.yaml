@@ -69,8 +69,9 @@ spec:
           env:
             # Commands that are typed with `kubectl exec` need it too.
             - {name: BLOCKREPL_CSI_ADMIN, value: {{ include "admin" . | quote }}}
+            # The settings below are variables, because an image of 0.5.0 would refuse them as flags.
+            - {name: BLOCKREPL_CSI_MAKE_ROOM, value: {{ include "makesRoom" . | empty | not | quote }}}
             {{- if include "runsServers" . }}
-            # This is a variable, because an image of 0.5.0 would refuse it as a flag.
             - {name: BLOCKREPL_CSI_FIT_SERVERS, value: "true"}
             {{- end }}
           {{- include "probes" $port | nindent 10 }}

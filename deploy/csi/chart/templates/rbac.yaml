@@ -1,4 +1,4 @@
-# The sidecars use the API, and the driver lists volumes and claims. None of them may read secrets: kubelet hands the passphrase to the node.
+# The sidecars use the API, and the driver lists volumes, claims and pods. None of them may read secrets: kubelet hands the passphrase to the node.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -18,6 +18,10 @@ rules:
   - {apiGroups: [storage.k8s.io], resources: [storageclasses, csinodes, volumeattributesclasses], verbs: [get, list, watch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch]}
+  {{- if include "makesRoom" . }}
+  # The driver deletes a pod that has taken the room of a server or driver on a full node.
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+  {{- end }}
   {{- if .Values.volumeHealth }}
   - {apiGroups: [""], resources: [pods, events], verbs: [get, list, watch]}
   {{- end }}
