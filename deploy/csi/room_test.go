@@ -1,9 +1,11 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -262,14 +264,26 @@ func TestDeletionForAServerThatFails(t *testing.T) {
 func TestNoVolumeIsPublishedWithoutTheServer(t *testing.T) {
 	dir := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(dir, "refuses"), nil, 0o600))
+	nodeWith := func(socket string) *node {
+		return &node{cluster: cluster{admin: newAdmin([]client.Addr{client.Addr("unix:" + filepath.Join(dir, socket))})}}
+	}
 	for _, socket := range []string{"missing", "refuses"} {
-		n := &node{cluster: cluster{admin: newAdmin([]client.Addr{client.Addr("unix:" + filepath.Join(dir, socket))})}}
-		_, err := n.NodePublishVolume(t.Context(), &csi.NodePublishVolumeRequest{VolumeId: "id", StagingTargetPath: "/staging",
-			TargetPath: filepath.Join(dir, "pod"), VolumeCapability: new(claim).capability()})
-		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "the server on this node does not answer") {
-			t.Errorf("with the socket %q: got %v, want FailedPrecondition for lack of the server", socket, err)
+		for kind, published := range map[string]map[string]string{"device": nil, "share": {serialKey: "serial"}} {
+			_, err := nodeWith(socket).NodePublishVolume(t.Context(), &csi.NodePublishVolumeRequest{VolumeId: "id", PublishContext: published,
+				StagingTargetPath: "/staging", TargetPath: filepath.Join(dir, "pod"), VolumeCapability: new(claim).capability()})
+			if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "the server on this node does not answer") {
+				t.Errorf("a %s with the socket %q: got %v, want FailedPrecondition for lack of the server", kind, socket, err)
+			}
 		}
 		// A restarted kubelet repeats the call for the mounts of running pods. /proc stands for such a mount.
-		check(t, n.refuseWithoutServer(t.Context(), "/proc"))
+		check(t, nodeWith(socket).refuseWithoutServer(t.Context(), "/proc"))
 	}
+
+	// A server that listens, but does not answer in time, is only slow.
+	slow, err := net.Listen("unix", filepath.Join(dir, "slow"))
+	check(t, err)
+	defer slow.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	check(t, nodeWith("slow").refuseWithoutServer(ctx, filepath.Join(dir, "pod")))
 }

@@ -16,6 +16,7 @@ writes writer
 await 120 whole
 
 # The number of pods must be final: the pods of earlier scenarios are gone, and the guards have come.
+# So do not play other scenarios before this one with KEEP=1.
 namespaces() { command kubectl get pods -A --field-selector spec.nodeName=node1 --no-headers | awk '{ print $1 }' | sort -u | xargs; }
 running() { command kubectl get pods "$@" --field-selector spec.nodeName=node1,status.phase=Running -o name | wc -l; }
 await 300 is "blockrepl-guards full kube-system" namespaces
