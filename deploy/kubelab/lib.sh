@@ -52,6 +52,8 @@ play() {
 # evidence SCENARIO: of its failure.
 evidence() {
 	local pod
+	# User-mode Linux can crash, which looks like a failure of the chart.
+	grep -aH '^Kernel panic' "$logs"/node?.log | sed 's/^/since the lab started: /'
 	kubectl -n "$1" get events --field-selector type=Warning
 	kubectl -n kube-system get pods -o wide
 	{
