@@ -35,7 +35,8 @@ const (
 	driverLabels    = "app.kubernetes.io/name=blockrepl-csi,app.kubernetes.io/component=node"
 )
 
-// loweredRequests fit on a node whose CPU or memory is used up. For a node that runs its maximum number of pods, see room.go.
+// loweredRequests are so small that a pod fits on a node whose CPU or memory is used up. They do not help on a node that
+// runs its maximum number of pods; see room.go.
 // The one byte of memory keeps the pod's QoS class, which a resize must not change. That byte also marks the pod, so
 // that a controller that has restarted finds it.
 var loweredRequests = amounts{CPU: "0", Memory: "1"}

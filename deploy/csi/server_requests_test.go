@@ -81,7 +81,7 @@ func (k *oneServerPod) newFitter() *serverFitter {
 	return &serverFitter{api: apiOf(routes), log: slog.New(slog.DiscardHandler)}
 }
 
-// apiOf returns the client of a pod in the namespace "storage", whose requests go straight to routes.
+// apiOf returns a Kubernetes client for the namespace "storage". routes answers its requests, without a network.
 func apiOf(routes http.Handler) *kubeapi.Client {
 	send := func(r *http.Request) (*http.Response, error) {
 		w := httptest.NewRecorder()

@@ -62,7 +62,7 @@ controller:
   tolerations: []
   # Free a deleted volume's space at once. Otherwise it can be restored for seven days.
   purge: false
-  # Delete a pod that keeps a restarted server or driver off a full node, whose volumes would otherwise wait for you.
+  # Delete a pod that keeps a restarted server or driver off a full node. Otherwise that node's volumes wait until you delete one.
   # The controller may then list and delete all pods; see docs/kubernetes/kubernetes-full-nodes.md.
   makeRoom: true
 
