@@ -183,16 +183,17 @@ away() {
 # A pod with run=$writer appends its uptime to /data/log, durably, and prints it then. It ends at the first error.
 writer='while :; do read t _ </proc/uptime; echo $t | dd of=/data/log oflag=append conv=notrunc,fsync status=none; echo $t; sleep 0.3; done'
 
-# [pause_max=SECONDS] writes POD: it makes progress, and never had an error. Tells its longest pause since the last call.
+# [pause_max=SECONDS] writes POD: it makes progress, and never had an error. Tells its longest pause since the last call,
+# and when that pause ended.
 writes() {
 	local before times
 	before=$(kubectl logs "$1" | wc -l)
 	more() { [ "$(kubectl logs "$1" | wc -l)" -gt $((before + 2)) ]; }
 	await "${patience:-120}" more "$1"
 	is 0 field "pod/$1" '.status.containerStatuses[0].restartCount'
-	times=$(kubectl logs "$1")
-	tail -n "+${seen:-1}" <<<"$times" | awk -v limit="${pause_max:-0}" 'NR > 1 && $1 - last > max { max = $1 - last } { last = $1 }
-		END { printf "   longest pause %.1f s\n", max; exit limit && max > limit }' || fail "pod $1 has paused for more than $pause_max s"
+	times=$(kubectl logs --timestamps "$1")
+	tail -n "+${seen:-1}" <<<"$times" | awk -v limit="${pause_max:-0}" 'NR > 1 && $2 - last > max { max = $2 - last; ended = substr($1, 12, 8) } { last = $2 }
+		END { printf "   longest pause %.1f s, until %s\n", max, ended; exit limit && max > limit }' || fail "pod $1 has paused for more than $pause_max s"
 	seen=$(wc -l <<<"$times")
 }
 

@@ -6,11 +6,14 @@ trap 'kubectl uncordon "${all[@]}" >/dev/null' EXIT
 # While /tmp/idle exists, the pod only holds its lock.
 sharer='exec 3>>/data/$HOSTNAME.lock; flock 3; n=0; while :; do n=$((n + 1)); if [ ! -e /tmp/idle ]; then echo $n | dd conv=fsync status=none >&3;
  echo $n | dd of=/data/$HOSTNAME conv=fsync status=none; read got </data/$HOSTNAME; [ $got = $n ]; fi; read t _ </proc/uptime; echo $t; sleep 1; done'
+# The pods request CPU, so that the scenario measures the share and not a busy node. In this lab, a pod without a request
+# pauses for seconds while other pods start on its node, even if it does not touch the volume.
+mount_and_cpu='volumeMounts: [{name: v, mountPath: /data}], resources: {requests: {cpu: 300m}}'
 declare -A lines
 # join NODE...: their pods have their names.
 join() {
 	local name
-	for name; do node=$name run=$sharer pod_image=$image pod "$name" files; done # busybox lacks flock
+	for name; do node=$name run=$sharer use=$mount_and_cpu pod_image=$image pod "$name" files; done # busybox lacks flock
 	ready "$@"
 	for name; do seen=1; writes "$name"; lines[$name]=$seen; done
 }
