@@ -33,7 +33,7 @@ const (
 	volumesPerFileCheck = 64
 	// saveRetryMax bounds the pause after a failed attempt to save an image, which may have copied most of it.
 	saveRetryMax = time.Minute
-	// saveWaitMax bounds the wait of a graceful stop for the images that are being saved. Our systemd unit waits 45 seconds.
+	// saveWaitMax bounds the wait of a graceful stop for the images that are being saved. Our systemd unit waits 60 seconds.
 	saveWaitMax = 30 * time.Second
 	// missingNamed bounds the files that the status names.
 	missingNamed = 3

@@ -169,7 +169,9 @@ func testShutdown(t *testing.T, node1, _ *driver) {
 		m.container(t, "umount "+p.path+" "+p.staging+"; exec 3>"+block.path+"; printf cached >&3")}
 	stop := func(state string) {
 		t.Helper()
-		must(m.script(`mkdir -p /run/fake; printf '#!/bin/sh\necho %s\n' $1 >/run/fake/systemctl; chmod +x /run/fake/systemctl
+		// In a pod, the shutdown's signals can reach both the command and its systemctl.
+		must(m.script(`mkdir -p /run/fake; printf '#!/bin/sh\nkill -TERM $PPID $$; kill -HUP $PPID $$; echo %s\n' $1 >/run/fake/systemctl
+			chmod +x /run/fake/systemctl
 			PATH=/run/fake:$PATH unshare --mount --propagation slave blockrepl detach --at-shutdown`, state))(t)
 	}
 	stop("running")

@@ -18,7 +18,7 @@ import (
 )
 
 // Comes from: the server's systemd unit or its pod, when the host shuts down. Does: stops the containers that still use
-// volumes, and unmounts the volumes while the server still runs. Goes to: the server's own stop.
+// volumes, and unmounts the volumes before the server stops. Goes to: the server's own stop.
 //
 // Ordering the systemd units cannot achieve this, because containers outlive kubelet and their runtime, and systemd
 // kills them only after the last unit. Their file systems would then wait for a server that has stopped.

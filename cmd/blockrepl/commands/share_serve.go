@@ -79,7 +79,16 @@ func shareServe(c *cli.Context) error {
 		return err
 	}
 	return withShareHost(c, nbd, log, func(host *linuxhost.Host) error {
-		isShutdown := func(ctx context.Context) bool { return os.Getenv("NOTIFY_SOCKET") != "" && shuttingDown(ctx) }
+		isShutdown := func(ctx context.Context) bool {
+			if os.Getenv("NOTIFY_SOCKET") == "" {
+				return false
+			}
+			stopping, err := shuttingDown(ctx)
+			if err != nil {
+				log.Warn("the gateway stops without waiting for the clients on this host", "err", err)
+			}
+			return stopping
+		}
 		serving, stopServing := outlastLocalClients(ctx, log, host.HasLocalClients, isShutdown)
 		defer stopServing()
 		return runGateway(serving, gateway.Options{Name: c.String("gateway-name"), Host: host, Client: admin, Logger: log})

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -24,9 +25,11 @@ const (
 	// startWait is how long a starting agent waits for Kubernetes before it starts an already registered server from
 	// the saved state.
 	startWait = 3 * time.Second
-	// releaseWait is the timeout for unmounting and detaching the node's volumes at a shutdown, which takes at most 40
+	// releaseWait is the timeout for unmounting and detaching the node's volumes at a shutdown, which takes at most 55
 	// seconds.
-	releaseWait = 45 * time.Second
+	releaseWait = 60 * time.Second
+	// releasePause is the pause before the release is repeated, in which the shutdown finishes sending its signals.
+	releasePause = 250 * time.Millisecond
 	// probeWait is the timeout for reading the HTTP request of a readiness probe.
 	probeWait = 10 * time.Second
 	// slowStepsEvery is the number of rounds of the agent's loop between two steps of a drain or a retirement. Those steps
@@ -148,20 +151,43 @@ func (a *agent) prepareStop(stops <-chan os.Signal) {
 }
 
 // releaseVolumes runs the command that unmounts and detaches the node's volumes. That command does nothing unless the
-// node is shutting down.
+// node is shutting down. The command also runs while the server is down, because the volumes' requests would otherwise
+// wait for the server and hold up the shutdown.
 func (a *agent) releaseVolumes() {
-	server := a.server.Load().running()
-	if server == nil {
-		return
+	if a.server.Load() == nil && a.hostHasServer() {
+		return // the unit of that server runs the command
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), releaseWait)
 	defer cancel()
+	// At a shutdown, systemd keeps looking for new processes in the container and signals each one, so it may hit the
+	// command that the agent has just started. The command ignores those signals, but cannot do so in its first moments.
+	err := a.runRelease(ctx)
+	for endedByShutdown(err) && clock.Sleep(ctx, releasePause) {
+		a.log.Info("a signal has ended the release of the node's volumes, which starts again", "err", err)
+		err = a.runRelease(ctx)
+	}
+	a.report("cannot release the node's volumes", err)
+}
+
+func (a *agent) runRelease(ctx context.Context) error {
 	cmd := exec.CommandContext(ctx, a.release[0], a.release[1:]...)
-	cmd.Env = append(os.Environ(), fmt.Sprint("MAINPID=", server.Pid))
+	if server := a.server.Load().running(); server != nil {
+		cmd.Env = append(os.Environ(), fmt.Sprint("MAINPID=", server.Pid))
+	}
 	cmd.Stdout = lossy{a.output}
 	cmd.Stderr = lossy{a.output}
 	cmd.WaitDelay = time.Second
-	a.report("cannot release the node's volumes", cmd.Run())
+	return cmd.Run()
+}
+
+// endedByShutdown reports whether err says that a command has died of one of the signals that a shutdown sends first.
+func endedByShutdown(err error) bool {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok {
+		return false
+	}
+	status, _ := exit.Sys().(syscall.WaitStatus)
+	return status.Signal() == syscall.SIGTERM || status.Signal() == syscall.SIGHUP
 }
 
 // report logs err under message, unless the previous call with that message had the same error. It logs nothing for a

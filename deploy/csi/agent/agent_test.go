@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -194,6 +195,45 @@ func TestServerOutlastsTheReleaseOfVolumesAndIsRestartedAfterACrash(t *testing.T
 	m.awaitEnd()
 	must(os.Stat(released))(t)
 	m.awaitLog("msg=stopped")
+}
+
+func TestReleaseOfVolumesIsRepeatedOnlyIfTheShutdownsSignalsEndIt(t *testing.T) {
+	m := newCluster(t).machine("a", 1)
+	// As in main. Under nohup, the command would otherwise inherit that SIGHUP is ignored.
+	hups := make(chan os.Signal, 1)
+	signal.Notify(hups, syscall.SIGHUP)
+	defer signal.Stop(hups)
+	runs := filepath.Join(m.o.dir, "runs")
+	// The first run gets SIGTERM, the second gets SIGHUP, and the third fails by itself.
+	m.o.release = []string{"sh", "-c", `printf x >>"$0"; case $(cat "$0") in x) kill -TERM $$ ;; xx) kill -HUP $$ ;; esac; exit 7`, runs}
+	m.start().awaitServers("a")
+	m.stop()
+	if got := len(must(os.ReadFile(runs))(t)); got != 3 {
+		t.Errorf("the command ran %d times, want 3", got)
+	}
+	m.awaitLog(`msg="cannot release the node's volumes" err="exit status 7"`)
+}
+
+func TestVolumesAreReleasedWhileTheServerIsDown(t *testing.T) {
+	m := newCluster(t).machine("a", 1)
+	released := filepath.Join(m.o.dir, "released")
+	m.o.release = []string{"touch", released}
+	m.o.program = filepath.Join(m.o.dir, "missing") // so the server never runs
+	m.start().awaitLog("the server has ended")
+	m.stop()
+	must(os.Stat(released))(t)
+}
+
+func TestVolumesAreNotReleasedOnAHostWithAServerOfItsOwn(t *testing.T) {
+	m := newCluster(t).machine("a", 1)
+	released := filepath.Join(m.o.dir, "released")
+	m.o.release = []string{"touch", released}
+	check(t, os.WriteFile(m.o.hostConfig, nil, 0o600))
+	m.start().awaitLog("a blockrepl server of its own")
+	m.stop()
+	if _, err := os.Stat(released); err == nil {
+		t.Error("the agent has run the command, which the server's own unit runs")
+	}
 }
 
 func TestNodeWithAServerOfItsOwnGetsNoSecond(t *testing.T) {
