@@ -80,7 +80,7 @@ func (s *side) await(id string) *Link {
 	s.t.Helper()
 	for range 1000 {
 		if s.To(mustID(id)) != nil {
-			synctest.Wait() // of two that the sides have dialled one stays
+			synctest.Wait() // if both sides dialled at once, one link or both may close
 			if l := s.To(mustID(id)); l != nil {
 				return l
 			}

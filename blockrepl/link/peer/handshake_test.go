@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"net"
 	"strings"
 	"sync"
@@ -243,15 +244,26 @@ func (l bufferedListener) Accept() (net.Conn, error) {
 	return newBufferedConn(conn), nil
 }
 
+// bufferedConn queues its writes. It reads through a pipe of its own, so that Close ends a blocked Read at once, as with
+// TCP. After Close, the underlying connection stays open until the queued writes are sent. Write deadlines have no effect.
 type bufferedConn struct {
-	net.Conn
+	net.Conn // the reading end of the pipe
+
 	mu      sync.Mutex
-	closed  bool        // then written is, too
+	closed  bool        // whether Close has closed c.written
 	written chan []byte // more than a test writes before it is read
 }
 
 func newBufferedConn(conn net.Conn) net.Conn {
-	c := &bufferedConn{Conn: conn, written: make(chan []byte, 100)}
+	reading, arriving := net.Pipe()
+	c := &bufferedConn{Conn: reading, written: make(chan []byte, 100)}
+	go func() {
+		io.Copy(arriving, conn)
+		arriving.Close()
+		// Discard data that arrives after Close. Otherwise, if both sides close, each side's writer waits forever for the
+		// other to read.
+		io.Copy(io.Discard, conn)
+	}()
 	go func() {
 		defer conn.Close()
 		for p := range c.written {
@@ -280,5 +292,5 @@ func (c *bufferedConn) Close() error {
 		c.closed = true
 		close(c.written)
 	}
-	return nil
+	return c.Conn.Close()
 }
