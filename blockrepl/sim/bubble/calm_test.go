@@ -456,7 +456,8 @@ func (t *trial) expire(*scene) {
 // probeNames asks one server after another what a name opens, as a new client would.
 func (t *trial) probeNames() {
 	for rng := generator(t.seed, "names"); t.ctx.Err() == nil; sleep(t.ctx, peerTimeout/10) {
-		name, m := fewNames[rng.IntN(len(fewNames))], t.machines[rng.IntN(len(t.machines))]
+		names := t.volumeNames()
+		name, m := names[rng.IntN(len(names))], t.machines[rng.IntN(len(t.machines))]
 		owner := locked(t, func() *ledger { return t.owner(name) })
 		if owner == nil {
 			continue

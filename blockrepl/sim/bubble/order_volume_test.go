@@ -14,8 +14,19 @@ import (
 
 // The commands about volumes and their snapshots.
 
-// fewNames are all the names that volumes get, so that they are used again and again.
+// fewNames are the names that volumes get, so that they are used again and again.
 var fewNames = []string{"v0", "v1", "v2", "v3", "v4"}
+
+// spareNames follow fewNames in a cluster with more-names=true, whose commands must not be refused for lack of a name.
+var spareNames = []string{"v5", "v6", "v7", "v8"}
+
+// volumeNames returns the names that the trial's volumes get.
+func (t *trial) volumeNames() []string {
+	if t.moreNames {
+		return slices.Concat(fewNames, spareNames)
+	}
+	return fewNames
+}
 
 // shapes are the options of a new volume, by variant.
 var shapes = map[string]string{
@@ -115,11 +126,14 @@ func ofVolume(command func(t *trial, s *scene, name string) *order) func(*trial,
 	}
 }
 
-// ofSnapshot also chooses a snapshot that may exist. at is VOLUME@NAME.
+// ofSnapshot also chooses a snapshot that may exist. With "newest" it takes the newest snapshot; with "unheld" it skips
+// snapshots that may be held. at is VOLUME@NAME.
 func ofSnapshot(command func(t *trial, s *scene, at string, of *takenSnapshot) *order) func(*trial, *scene) *order {
 	return ofVolume(func(t *trial, s *scene, name string) *order {
 		list := locked(t, func() []*takenSnapshot {
-			return slices.DeleteFunc(s.v.sortedSnapshots(), func(o *takenSnapshot) bool { return o.state.is(absent) || !o.ended || o.group != nil })
+			return slices.DeleteFunc(s.v.sortedSnapshots(), func(o *takenSnapshot) bool {
+				return o.state.is(absent) || !o.ended || o.group != nil || s.with == "unheld" && o.state.may(held)
+			})
 		})
 		if len(list) == 0 {
 			return nil

@@ -58,10 +58,12 @@ func pairsOf(seed uint64) (fault string, commands []string) {
 	return fault, commands
 }
 
-// everyPair types the seed's commands during its fault. In every other round the fault strikes anew in the middle of
-// each, since some commands cannot even begin during some faults.
-func everyPair(d *dealer) {
-	fault, commands := pairsOf(d.seed)
+// everyPair types the seed's commands during its fault.
+func everyPair(d *dealer) { d.typeDuring(pairsOf(d.seed)) }
+
+// typeDuring types commands during a fault. In every other round the fault strikes anew in the middle of each, since
+// some commands cannot even begin during some faults.
+func (d *dealer) typeDuring(fault string, commands []string) {
 	d.preparePairs(fault, commands)
 	midway := d.seed/pairSeeds()%2 == 1 && !slices.Contains(faultsWhileQuiescent, fault)
 	strike := action{do: fault, at: d.oneOf("master", "slave")}
@@ -81,6 +83,8 @@ func everyPair(d *dealer) {
 		case name == "undrain": // a calm ends all drains
 			d.add(action{do: "drain", at: "running"})
 			d.add(action{do: "disk-drain", at: "running"})
+		case name == "project-create" && slices.ContainsFunc(d.actions, func(a action) bool { return a.do == name }):
+			d.volume = 1 // chooses the second project, because a preparation has created the first
 		case slices.Contains(faultsWhileQuiescent, fault) && slices.Contains([]string{"remove", "undelete", "member-remove"}, name):
 			d.volume = -1 // they spare a volume that has been harmed
 			d.add(action{do: "create", with: "3", at: "running"})
@@ -88,11 +92,12 @@ func everyPair(d *dealer) {
 				d.add(action{do: "remove", after: time.Second, at: "running"})
 			}
 		}
+		with := map[string]string{"snapshot-remove": "unheld"}[name]
 		if !midway {
-			d.add(action{do: name, after: d.about(peerTimeout / 2), at: "running", how: d.oneOf("", "", interrupted, repeated), lasts: 8 * time.Second})
+			d.add(action{do: name, with: with, after: d.about(peerTimeout / 2), at: "running", how: d.oneOf("", "", interrupted, repeated), lasts: 8 * time.Second})
 			continue
 		}
-		d.add(action{do: name, after: 5 * time.Second, how: beside})
+		d.add(action{do: name, with: with, after: 5 * time.Second, how: beside})
 		strike.after, strike.lasts = time.Microsecond+d.upTo(d.delay), 2*time.Second
 		d.add(strike)
 	}
@@ -103,6 +108,7 @@ func everyPair(d *dealer) {
 
 // preparePairs sets up a cluster with no more than the commands need. Those that may leave a name or a snapshot in doubt
 // come last, since the others would be skipped. So do those that set a quota, since the others would be refused.
+// `volume undelete` precedes the commands that create a volume, since they could take the removed volume's name.
 func (d *dealer) preparePairs(fault string, commands []string) {
 	s, _ := setupFor("", fault)
 	has := func(prefix string) bool {
@@ -110,8 +116,8 @@ func (d *dealer) preparePairs(fault string, commands []string) {
 	}
 	d.size(s.servers, 0, s.drives).create("3", "3")
 	d.files, d.archive, d.certs, d.commands = s.files, s.archive && (has("backup") || fault == "archive"), has("cert") || has("invite"), commands
-	d.teams, d.heldBack = has("project"), slices.Contains(commands, "disk-upgrade")
-	last := strings.Fields("rollback snapshot-remove backup-restore clone create import init undelete rename remove project-create project-set project-remove")
+	d.teams, d.heldBack, d.moreNames = has("project"), slices.Contains(commands, "disk-upgrade"), true
+	last := strings.Fields("rollback snapshot-remove undelete backup-restore clone create import init rename remove project-create project-set project-remove")
 	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 	slices.SortStableFunc(commands, func(a, b string) int { return slices.Index(last, a) - slices.Index(last, b) })
 	d.add(action{do: "calm"})
@@ -124,6 +130,10 @@ func (d *dealer) preparePairs(fault string, commands []string) {
 	isSnapshot := func(a action) int { return map[bool]int{true: 1}[a.do == "snapshot"] }
 	slices.SortStableFunc(d.actions[first:], func(a, b action) int { return isSnapshot(a) - isSnapshot(b) })
 	d.volume = 0
+	if slices.Contains(commands, "snapshot-remove") { // two, because the prepared snapshot may be held, and `snapshot hold` may hold another
+		d.add(action{do: "snapshot", with: "plain"})
+		d.add(action{do: "snapshot", with: "plain"})
+	}
 	if slices.Contains(commands, "look") {
 		for _, variant := range kinds["look"].variants {
 			d.add(action{do: "look", with: variant})
@@ -185,6 +195,32 @@ func TestNoQuotaRefusesTheCommandsOfPairs(t *testing.T) {
 				t.Fatalf("seed %d types %s under a quota", seed, a.do)
 			}
 			limited = limited || (a.do == "project-create" || a.do == "project-set") && a.with != "none"
+		}
+	}
+}
+
+// Bug: an earlier command of the plan had held the only snapshot, taken a volume's name, or created the project.
+// So the later command was refused at once, and yet counted as having met the fault.
+func TestCommandsOfPairsDoNotBlockEachOther(t *testing.T) {
+	const plays, fault = 4, "noise"
+	pairs := profile{name: "pairs", cluster: func(d *dealer) {
+		d.typeDuring(fault, strings.Fields("hold snapshot-remove undelete create clone import project-set project-create"))
+	}}
+	met := newMeetings()
+	for seed := range uint64(plays) {
+		// Without the fault and the manners, only another command can cause a refusal.
+		p := pairs.draw(seed)
+		p.actions = slices.DeleteFunc(p.actions, func(a action) bool { return a.do == fault })
+		for i := range p.actions {
+			p.actions[i].how = ""
+		}
+		playWatched(t, p, met)
+	}
+	// The count of project-create includes one preparation per play. The second project is refused one time in four,
+	// because both projects may ask for v2.
+	for command, least := range map[string]int{"snapshot-remove": plays, "undelete": plays, "import": plays, "project-create": plays + plays/2} {
+		if got := met.counts[[2]string{command, string(done)}]; got < least {
+			t.Errorf("%s has succeeded %d times in %d plays, want at least %d", command, got, plays, least)
 		}
 	}
 }

@@ -46,6 +46,8 @@ type setup struct {
 	fast     bool // a further drive of each server has the logs of its first drive
 	heldBack bool // the logs stay in the data directories until `disk upgrade`
 
+	moreNames bool // volumes may also get spareNames
+
 	writers   bool // several clients share one volume, and the actions are mishaps; see schedule_test.go
 	snapshots bool // of that volume are taken throughout
 	dense     bool // most of its writes do not compress, and its old contents are reflinked
@@ -107,6 +109,7 @@ func (s *setup) fields() *flag.FlagSet {
 	f.BoolVar(&s.lone, "lone", false, "")
 	f.BoolVar(&s.fast, "fast", false, "")
 	f.BoolVar(&s.heldBack, "held-back", false, "")
+	f.BoolVar(&s.moreNames, "more-names", false, "")
 	f.BoolVar(&s.writers, "writers", false, "")
 	f.BoolVar(&s.dense, "dense", false, "")
 	f.BoolVar(&s.snapshots, "snapshots", false, "")

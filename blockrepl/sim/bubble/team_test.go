@@ -62,7 +62,7 @@ func (t *trial) namesFor(s *scene) []string {
 	if p := t.teamOf(s); p != nil {
 		return slices.Concat(p.audited.Patterns, fewNames)
 	}
-	return fewNames
+	return t.volumeNames()
 }
 
 // handOver gives an order to the scene's operator, if it has one. The ledger goes by the replies as usual, so an audit

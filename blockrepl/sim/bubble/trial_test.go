@@ -20,6 +20,7 @@ type trial struct {
 	servers, doors, drives int
 	large, balances, certs bool
 	fast, heldBack         bool
+	moreNames              bool
 	mib                    int
 	bucket                 *archivetest.Bucket // nil: there is no archive
 	usesSetting            bool                // the servers have no table [archive]
@@ -129,7 +130,7 @@ func play(test *testing.T, p *plan, met *meetings) {
 	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, certs: p.certs, mib: p.mib, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
 		cordons: map[string]*fact{}, revoked: map[string]*fact{}, oldest: map[string]string{}, squeezed: map[*machine]bool{}}
 	t.usesSetting, t.archiveEvery = p.archive && p.setting, known(absent)
-	t.fast, t.heldBack = p.fast, p.heldBack
+	t.fast, t.heldBack, t.moreNames = p.fast, p.heldBack, p.moreNames
 	t.projects = newProjectLedgers(&p.setup)
 	dir := test.TempDir()
 	if p.files {
