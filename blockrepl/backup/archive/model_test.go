@@ -138,7 +138,7 @@ func TestRestoreMatchesTheVolumeAtEveryNumber(t *testing.T) {
 	}
 	points, restored, refused := 0, 0, 0
 	for _, seed := range list {
-		if testing.Short() && points > 0 {
+		if testing.Short() && points >= len(list) { // enough for the check below
 			break
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
