@@ -17,7 +17,7 @@ import (
 // fewNames are the names that volumes get, so that they are used again and again.
 var fewNames = []string{"v0", "v1", "v2", "v3", "v4"}
 
-// spareNames follow fewNames in a cluster with more-names=true, whose commands must not be refused for lack of a name.
+// spareNames are further names for volumes. A cluster with more-names=true uses them, so that a free name is always left.
 var spareNames = []string{"v5", "v6", "v7", "v8"}
 
 // volumeNames returns the names that the trial's volumes get.
