@@ -206,6 +206,16 @@ metadata:
 rules:
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, patch]}
 ---
+# Source: blockrepl-csi/templates/shares.yaml
+# A driver that is told to stop reads its DaemonSet, to learn whether the reason is an upgrade.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: blockrepl-csi-node
+  namespace: kube-system
+rules:
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [blockrepl-csi-node], verbs: [get]}
+---
 # Source: blockrepl-csi/templates/guard.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -258,6 +268,16 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: blockrepl-csi-node}
 subjects:
   - {kind: ServiceAccount, name: blockrepl-csi-node, namespace: kube-system}
+---
+# Source: blockrepl-csi/templates/shares.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: blockrepl-csi-node
+  namespace: kube-system
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: blockrepl-csi-node}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-csi-node, namespace: kube-system}
 
 ---
 # Source: blockrepl-csi/templates/metrics.yaml
@@ -291,6 +311,8 @@ spec:
       labels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: node}
     spec:
       serviceAccountName: blockrepl-csi-node
+      # In an upgrade the driver waits up to 30 seconds for its shares to settle, and then needs up to 15 to release them.
+      terminationGracePeriodSeconds: 60
       priorityClassName: system-node-critical
       # The kernel reports dead NBD connections only in the host's network.
       hostNetwork: true

@@ -37,5 +37,6 @@
 //	mounts.go, luks.go   the mount table; encryption
 //	share_grant.go, share_service.go  the share of a ReadWriteMany file system and the nodes that it admits; its Service
 //	share_gateway.go, share_endpoint.go, share_luks.go  a node as the gateway of such shares
+//	share_upgrade.go     delaying the driver's stop in an upgrade, until the pods of its shares have reconnected
 //	share_mount.go, share_watch.go  a node as their client
 package main

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
 	"golang.org/x/sys/unix"
@@ -119,6 +120,15 @@ func (g *Guest) Kill(args []string, _ *string) error {
 	g.drivers[args[0]].Process.Kill()
 	g.drivers[args[0]].Wait()
 	return nil
+}
+
+// Stop ends the driver with that log as kubelet does, and fails unless that driver exits with 0.
+func (g *Guest) Stop(args []string, _ *string) error {
+	g.mu.Lock()
+	driver := g.drivers[args[0]]
+	g.mu.Unlock()
+	driver.Process.Signal(syscall.SIGTERM)
+	return driver.Wait()
 }
 
 func (*Guest) Mkdir(args []string, _ *string) error  { return os.MkdirAll(args[0], 0o750) }

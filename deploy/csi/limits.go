@@ -139,6 +139,10 @@ const (
 	// pingSharesEvery is the interval at which a node sends a request on each mounted share. An idle node notices the
 	// death of a gateway up to that much later than a busy node.
 	pingSharesEvery = 2 * time.Second
+	// A driver that is told to stop asks its server whether its shares have settled, and Kubernetes whether this is an upgrade.
+	// settleAskWait bounds each answer. In an upgrade the driver asks its server again every settlePoll.
+	settleAskWait = 3 * time.Second
+	settlePoll    = time.Second
 	// gatewayRetry is the pause before a node's gateway starts again after an error.
 	gatewayRetry = 10 * time.Second
 	// A gateway checks the endpoint of each of its shares every endpointEvery. An attempt takes at most endpointWait, because

@@ -151,6 +151,7 @@ func (m *machine) startNode(r *rig, server, node string, flags ...string) *drive
 	d.args = slices.Concat([]string{"env"}, r.driverEnv, d.args)
 	d.start = func() { must(m.call("Start", append([]string{log}, d.args...)...))(d.t) }
 	d.kill = func() { must(m.call("Kill", log))(d.t) }
+	d.stop = func() { must(m.call("Stop", log))(d.t) }
 	d.output = func() []byte { return []byte(must(m.call("Run", "cat", log))(d.t)) }
 	t.Cleanup(func() {
 		if ln.Close(); t.Failed() {

@@ -262,6 +262,7 @@ type driver struct {
 	args           []string
 	socket, nodeID string
 	start, kill    func()
+	stop           func() // by SIGTERM; nil for a controller
 	output         func() []byte
 }
 

@@ -23,8 +23,8 @@ import (
 
 const driverName = "csi.blockrepl.github.io"
 
-// serve answers calls until ctx ends. It leaves devices and mounts as they are, and hands its shares over.
-func serve(ctx context.Context, o options, log *slog.Logger) error {
+// serve answers calls until signaled ends. It leaves devices and mounts as they are, and hands its shares over.
+func serve(signaled context.Context, o options, log *slog.Logger) error {
 	ln, err := listen(o.socket)
 	if err != nil {
 		return err
@@ -40,7 +40,8 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 		defer probes.Close()
 		go func() { failed <- probes.Serve(at) }()
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	// ctx lasts while the stop waits for a share, because the driver must go on serving that share and reconnecting its devices.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(signaled))
 	c := &controller{cluster: admin, log: log, copies: o.copies, purge: o.purge, condition: o.condition, jobs: newJobs(ctx, log)}
 	server := grpc.NewServer(grpc.UnaryInterceptor(intercept(log)))
 	csi.RegisterIdentityServer(server, &identity{cluster: admin})
@@ -71,8 +72,12 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 	select {
 	case err := <-failed:
 		return err
-	case <-ctx.Done():
+	case <-signaled.Done():
 	}
+	if n != nil && n.gateway != nil {
+		n.gateway.awaitSettledShares(ctx)
+	}
+	cancel()
 	stopped := make(chan struct{})
 	go func() { // if a call hangs in a mount, this goroutine runs until the process exits
 		server.GracefulStop()

@@ -31,6 +31,7 @@ const (
 	serverSet       = "blockrepl-server"
 	serverContainer = "server"
 	serverLabels    = "app.kubernetes.io/name=blockrepl-csi,app.kubernetes.io/component=server"
+	driverSet       = "blockrepl-csi-node"
 	driverContainer = "driver"
 	driverLabels    = "app.kubernetes.io/name=blockrepl-csi,app.kubernetes.io/component=node"
 )

@@ -25,7 +25,7 @@ import (
 // Comes from: the start of a node's driver. Does: offers the node as a gateway for the shares that have a port. Goes to:
 // package gateway, which decides when the node serves a share, and package linuxhost, which does it.
 //
-// When the driver stops, it hands its shares over to other nodes first.
+// When the driver stops, it hands its shares over to other nodes first. In an upgrade, share_upgrade.go may delay that.
 
 // nodeGateway is the gateway on this node.
 type nodeGateway struct {
@@ -61,6 +61,8 @@ func (n *node) runShares(ctx context.Context, o options, log *slog.Logger, runni
 	return nil
 }
 
+func (g *nodeGateway) name() string { return ownPrefix + g.node }
+
 // run starts the gateway again after an error, because the node's other volumes do not need it.
 func (g *nodeGateway) run(ctx context.Context) {
 	kinds := map[client.ShareKind]export.Kind{client.ShareNFS: nfs.New(g.log)}
@@ -83,7 +85,7 @@ func (g *nodeGateway) serve(ctx context.Context, kinds map[client.ShareKind]expo
 	}
 	defer host.Close()
 	return gateway.Run(ctx, gateway.Options{
-		Name: ownPrefix + g.node, Host: gatewayHost{host, g}, Client: g.admin, Logger: g.log,
+		Name: g.name(), Host: gatewayHost{host, g}, Client: g.admin, Logger: g.log,
 		Serves:  func(share gateway.Share) bool { return share.Port != 0 },
 		Defined: g.define,
 	})

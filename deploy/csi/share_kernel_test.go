@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/deploy/csi/settle"
 	"google.golang.org/grpc/codes"
 )
 
@@ -42,7 +44,10 @@ func TestSharesOnTwoNodes(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		run  func(t *testing.T)
-	}{{"Life", r.testLife}, {"Encrypted", r.testEncrypted}, {"LostShareFailsItsRequests", r.testLost}, {"Shutdown", r.testShutdown}} {
+	}{
+		{"Life", r.testLife}, {"Encrypted", r.testEncrypted}, {"LostShareFailsItsRequests", r.testLost},
+		{"UpgradeLetsTheShareSettle", r.testUpgrade}, {"Shutdown", r.testShutdown},
+	} {
 		passed := t.Run(test.name, func(sub *testing.T) {
 			r.reportTo(sub)
 			test.run(sub)
@@ -165,6 +170,39 @@ func (r *shareRig) testLost(t *testing.T) {
 		t.Fatal("a node can write after the volume was unpublished from it")
 	}
 	wantCode(t, "stage with the old grant", p.stage(), codes.FailedPrecondition)
+	p.stop()
+}
+
+func (r *shareRig) testUpgrade(t *testing.T) {
+	p := r.schedule(r.controller.create(claim{name: "upgraded", mode: many}), r.node1).start()
+	share := func() client.ShareStatus { return must(r.admin.Shares(t.Context()))(t).Shares[0] }
+	for _, upgrade := range []bool{true, false} {
+		status := object{"desiredNumberScheduled": 2, "updatedNumberScheduled": 2}
+		if upgrade {
+			status["updatedNumberScheduled"] = 0
+		}
+		r.api.change(func(objects map[string]object) { objects["daemonsets/"+driverSet] = object{"status": status} })
+		from := r.gatewayOf(p)
+		await(t, "the other gateway is ready", func() error { return wantText(fmt.Sprint(len(new(share()).Able())), "2") })
+		must(r.admin.MoveShare(t.Context(), share().Volume, client.MoveShareRequest{}))(t)
+		to := r.node1
+		if from == r.node1 {
+			to = r.node2
+		}
+		taken := share().Since
+		logged := len(to.output())
+		to.stop()
+		if atStop := to.output()[logged:]; bytes.Contains(atStop, []byte("the upgrade waits")) != upgrade {
+			t.Errorf("the driver must wait in an upgrade, and only then. It has logged, with upgrade=%t:\n%s", upgrade, atStop)
+		}
+		check(t, p.write("after a restart"))
+		const clocksDiffer = 3 * time.Second // at most, between the two machines
+		if kept := share().Since.Sub(taken); upgrade && kept < settle.Time-clocksDiffer {
+			t.Errorf("an upgrade has moved the share after %v", kept)
+		}
+		to.start()
+		to.awaitUp()
+	}
 	p.stop()
 }
 

@@ -56,28 +56,8 @@ var (
 	errTokenExpired = errors.New("this pod's token has ended")
 )
 
-// daemonSet is the part of the chart's DaemonSet that the agent reads.
-type daemonSet struct {
-	Metadata struct {
-		Generation        int64
-		DeletionTimestamp string
-	}
-	Spec struct {
-		Template struct {
-			Spec struct{ NodeSelector map[string]string }
-		}
-	}
-	Status struct{ ObservedGeneration, DesiredNumberScheduled, UpdatedNumberScheduled int64 }
-}
-
-// rollingOut reports whether the DaemonSet is replacing its pods.
-func (d *daemonSet) rollingOut() bool {
-	s := d.Status
-	return s.ObservedGeneration < d.Metadata.Generation || s.UpdatedNumberScheduled < s.DesiredNumberScheduled
-}
-
-func (k *kube) daemonSet(ctx context.Context) (set daemonSet, err error) {
-	err = k.Get(ctx, "/apis/apps/v1/namespaces/"+k.Namespace+"/daemonsets/"+daemonSetName, &set)
+func (k *kube) daemonSet(ctx context.Context) (kubeapi.DaemonSet, error) {
+	set, err := k.DaemonSet(ctx, daemonSetName)
 	refused := kubeapi.HasCode(err, http.StatusUnauthorized)
 	switch {
 	case refused && k.tokenExpired():

@@ -11,10 +11,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
+	"github.com/blockrepl/blockrepl/deploy/csi/settle"
 )
 
-// Comes from: the signal that ends a pod. Does: keeps the server running until its volumes can do without it, and no
-// other server is about to stop. Goes to: the registry, which names the server that holds the upgrade lock.
+// Comes from: the signal that ends a pod. Does: keeps the server running until its volumes can do without it, its shares
+// have settled, and no other server is about to stop. Goes to: the registry, which names the server that holds the upgrade lock.
 //
 // The lock is needed because a DaemonSet deletes the pods of all nodes that it no longer selects at once, whatever its
 // maxUnavailable. Each of those pods would find its volumes healthy, and all would stop together.
@@ -40,6 +41,7 @@ type departure struct {
 	silent     int       // calls in a row that the server has not answered
 	lockHolder string    // the server that holds the upgrade lock
 	since      time.Time // when this pod first saw that lockHolder holds the lock
+	unsettled  time.Time // when the shares began to hold up the stop; zero while they do not
 }
 
 // awaitUpgradeLock returns when the server may stop. It returns at once if the pod ends for another reason than an upgrade or
@@ -86,7 +88,7 @@ func (a *agent) learnStopReason(ctx context.Context, d *departure) error {
 	if err != nil {
 		return err
 	}
-	d.waits = d.waits || set.rollingOut()
+	d.waits = d.waits || set.RollingOut()
 	n, err := a.api.node(ctx, a.node)
 	if err == nil && n != nil {
 		a.leaving.Store(!n.hasLabels(set.Spec.Template.Spec.NodeSelector))
@@ -104,7 +106,8 @@ func (a *agent) takeUpgradeLock(ctx context.Context, d *departure) error {
 		s, obstacle = a.status(ctx)
 		d.silent++
 		if obstacle == nil {
-			d.silent, obstacle = 0, mayStop(&s)
+			d.silent = 0
+			obstacle = d.checkCluster(&s, time.Now())
 		}
 		if obstacle == nil && a.leaving.Load() {
 			obstacle = hasLeft(&s)
@@ -128,6 +131,25 @@ func (a *agent) takeUpgradeLock(ctx context.Context, d *departure) error {
 		return fmt.Errorf("the servers take turns to stop by fixed time slots, since the registry is out of reach: %w", err)
 	}
 	return obstacle
+}
+
+// checkCluster returns an error while the volumes need the server, and then while a share has not settled. The shares
+// hold up the stop for at most settle.WaitMax in a row.
+func (d *departure) checkCluster(s *client.ClusterStatus, now time.Time) error {
+	if err := mayStop(s); err != nil {
+		d.unsettled = time.Time{}
+		return err
+	}
+	err := settle.Check(s.Shares, func(g client.ShareGateway) bool { return g.Server == s.Server }, now)
+	switch {
+	case err == nil:
+		d.unsettled = time.Time{}
+	case d.unsettled.IsZero():
+		d.unsettled = now
+	case now.Sub(d.unsettled) >= settle.WaitMax:
+		return nil
+	}
+	return err
 }
 
 // checkLockHolder returns an error while lockHolder, the holder of the upgrade lock, is another server that may be about to stop.

@@ -2,7 +2,10 @@ package main
 
 import (
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"os"
 	"slices"
@@ -11,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/deploy/csi/settle"
 )
 
 func TestServersThatAreToldTogetherStopOneByOne(t *testing.T) {
@@ -76,6 +80,55 @@ func TestUpgradeLockPassesOnceItsServerIsDownOrHasKeptRunning(t *testing.T) {
 	s.ClusterVolumes[0].Roster[2].Votes = true
 	if mayStop(s) == nil {
 		t.Error("a may stop right after c")
+	}
+}
+
+// statusWithShare returns server a's status in a healthy cluster with one share. The gateway on server took that share at the time since.
+func statusWithShare(server string, since time.Time) *client.ClusterStatus {
+	s := statusOf(client.StateHealthy, "a+ b+ c+")
+	s.Shares = []client.ShareStatus{{State: client.ShareServed, Gateway: "g", Since: since, Gateways: []client.ShareGateway{{Name: "g", Server: server}}}}
+	s.Shares[0].Port = 20500
+	return s
+}
+
+func TestServerThatHasJustTakenAShareDoesNotGetTheUpgradeLock(t *testing.T) {
+	c := newCluster(t)
+	for server, may := range map[string]bool{"a": false, "b": true} {
+		admin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			json.NewEncoder(w).Encode(statusWithShare(server, time.Now()))
+		}))
+		t.Cleanup(admin.Close)
+		a := &agent{options: options{poll: pollEvery}, api: c.api, admin: client.New(client.Addr(admin.Listener.Addr().String()))}
+		if err := a.takeUpgradeLock(t.Context(), new(departure)); (err == nil) != may {
+			t.Errorf("server a with a new share at server %s: got %v, want the lock: %t", server, err, may)
+		}
+	}
+}
+
+func TestSharesThatKeepArrivingHoldUpAServerOnlyBriefly(t *testing.T) {
+	var d departure
+	began := time.Now()
+	for _, c := range []struct {
+		after  time.Duration
+		server string // has just taken a share
+		volume client.VolumeState
+		may    bool
+	}{
+		{0, "a", client.StateHealthy, false},
+		{settle.WaitMax - time.Second, "a", client.StateHealthy, false},
+		{settle.WaitMax, "a", client.StateHealthy, true},
+		// Once the shares have settled, or a volume has held up the server, the shares get their full time again.
+		{time.Hour, "b", client.StateHealthy, true},
+		{2 * time.Hour, "a", client.StateHealthy, false},
+		{3 * time.Hour, "a", client.StateDegraded, false},
+		{4 * time.Hour, "a", client.StateHealthy, false},
+	} {
+		now := began.Add(c.after)
+		s := statusWithShare(c.server, now)
+		s.ClusterVolumes[0].State = c.volume
+		if err := d.checkCluster(s, now); (err == nil) != c.may {
+			t.Errorf("%+v: %v", c, err)
+		}
 	}
 }
 

@@ -14,6 +14,8 @@ spec:
     spec:
       {{- if $shares }}
       serviceAccountName: blockrepl-csi-node
+      # In an upgrade the driver waits up to 30 seconds for its shares to settle, and then needs up to 15 to release them.
+      terminationGracePeriodSeconds: 60
       {{- else }}
       automountServiceAccountToken: false
       {{- end }}

@@ -47,4 +47,22 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ . }}}
 subjects:
   - {kind: ServiceAccount, name: {{ . }}, namespace: {{ $.Release.Namespace }}}
 {{- end }}
+---
+# A driver that is told to stop reads its DaemonSet, to learn whether the reason is an upgrade.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: blockrepl-csi-node
+  namespace: {{ .Release.Namespace }}
+rules:
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [blockrepl-csi-node], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: blockrepl-csi-node
+  namespace: {{ .Release.Namespace }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: blockrepl-csi-node}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-csi-node, namespace: {{ .Release.Namespace }}}
 {{- end }}
