@@ -139,8 +139,8 @@ const (
 	// pingSharesEvery is the interval at which a node sends a request on each mounted share. An idle node notices the
 	// death of a gateway up to that much later than a busy node.
 	pingSharesEvery = 2 * time.Second
-	// A driver that is told to stop asks its server whether its shares have settled, and Kubernetes whether this is an upgrade.
-	// settleAskWait bounds each answer. In an upgrade the driver asks its server again every settlePoll.
+	// settleAskWait bounds each of the two questions of a driver that stops: whether its shares have settled, and whether
+	// the reason is an upgrade. settlePoll is the interval at which the driver repeats the first question.
 	settleAskWait = 3 * time.Second
 	settlePoll    = time.Second
 	// gatewayRetry is the pause before a node's gateway starts again after an error.

@@ -46,9 +46,9 @@ func (g *nodeGateway) isUpgrading(ctx context.Context) bool {
 	return err == nil && set.RollingOut()
 }
 
-// checkSettled returns an error while a share has not settled, or this node's server is too slow to tell. It returns nil if
-// that server is down. The gateway then serves no share, and the node's other volumes would pause for longer if the driver
-// restarted only after the server.
+// checkSettled returns an error while a share has not settled, or this node's server is too slow to tell. After any other
+// failure it returns nil, because that server is then most likely down. The gateway serves no share without its server, and
+// the node's other volumes would pause for longer if the driver restarted only after the server.
 func (g *nodeGateway) checkSettled(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, settleAskWait)
 	defer cancel()

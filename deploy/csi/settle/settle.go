@@ -24,8 +24,8 @@ const (
 )
 
 // Check returns nil if the shares of the claims have settled, and otherwise says which one has not. isOwn selects the
-// gateways that the restart would take away. Those gateways must run on the host from whose clock now was read, because a
-// share's Since comes from its gateway's clock.
+// gateways that the restart would take away. The caller must run on the same host as those gateways, because Check compares
+// now with the time at which a gateway took its share.
 func Check(shares []client.ShareStatus, isOwn func(client.ShareGateway) bool, now time.Time) error {
 	for i := range shares {
 		s := &shares[i]
