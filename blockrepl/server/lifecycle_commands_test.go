@@ -192,6 +192,7 @@ func TestVolumeIsCreatedOnAllItsServersOrNowhere(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.Start(0, 1, 2)
 	c.AwaitHealthy(0, 1, 2)
+	c.AwaitDirectories(0, 1, 2)
 	began := time.Now()
 	if err := c.create(1, "vol1", client.CreateRequest{SizeBytes: 1 << 20}); err != nil {
 		t.Fatal(err)
@@ -251,6 +252,7 @@ func TestReturningServerAdoptsChangesToAVolume(t *testing.T) {
 	c := newCluster(t, 3, func(o *Options) { o.PeerTimeout = 300 * time.Millisecond })
 	c.Start(0, 1, 2)
 	c.AwaitHealthy(0, 1, 2)
+	c.AwaitDirectories(0, 1, 2)
 	if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: 1 << 20}); err != nil {
 		t.Fatal(err)
 	}

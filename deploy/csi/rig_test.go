@@ -208,7 +208,27 @@ func (r *rig) start(parent, ids string, peerTimeout time.Duration, disks ...stri
 	r.admin = client.New(client.Addr("unix:" + r.path("c.admin")))
 	t.Cleanup(r.admin.Close)
 	r.awaitHealthy()
+	r.awaitDirectories()
 	return r
+}
+
+// awaitDirectories waits until each server but the door counts toward the majority that a change of the cluster's
+// directory needs (rule N2). The links of a new cluster are up before its servers count. If a test killed a server in
+// between, another server might never count, and no volume could be created.
+func (r *rig) awaitDirectories() {
+	r.t.Helper()
+	for id := range r.servers {
+		if id == "d" {
+			continue
+		}
+		await(r.t, "the directory of "+id+" counts toward a majority", func() error {
+			text, err := os.ReadFile(filepath.Join(r.path(id), "directory"))
+			if err == nil && !bytes.Contains(text, []byte(`{"merged":true}`)) {
+				err = fmt.Errorf("its file is %q", text)
+			}
+			return err
+		})
+	}
 }
 
 func (r *rig) path(name string) string { return filepath.Join(r.dir, name) }

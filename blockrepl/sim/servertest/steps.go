@@ -190,3 +190,13 @@ func (c *Cluster) AwaitLinks(which ...int) {
 		})
 	}
 }
+
+// AwaitDirectories waits until each of the given servers counts toward the majority that a change of the cluster's
+// directory needs (rule N2). Call it before a test stops a server of a new cluster, because the volume can be healthy
+// before the servers count.
+func (c *Cluster) AwaitDirectories(which ...int) {
+	c.T.Helper()
+	for _, i := range which {
+		c.Await(i, "counts toward a majority", func(client.VolumeStatus) bool { return c.Servers[i].Directory().Merged() })
+	}
+}

@@ -147,7 +147,8 @@ func (c *cluster) toml(s *server) string {
 	return b.String()
 }
 
-// startCluster starts all servers and waits until the volume is healthy on each.
+// startCluster starts all servers. It waits until the volume is healthy on each server, and each server counts toward
+// the majority that a change of the cluster's directory needs.
 func startCluster(t *testing.T, o setup) *cluster {
 	t.Helper()
 	c := newCluster(t, o)
@@ -155,6 +156,7 @@ func startCluster(t *testing.T, o setup) *cluster {
 		s.start()
 	}
 	c.awaitHealthy()
+	c.awaitDirectories()
 	return c
 }
 
@@ -309,6 +311,23 @@ func (c *cluster) awaitHealthyWithin(within time.Duration) {
 		if s.running() {
 			c.awaitVolume(s, within, "healthy", func(v *client.VolumeStatus) bool { return v.State == client.StateHealthy })
 		}
+	}
+}
+
+// awaitDirectories waits until each server in c.servers counts toward the majority that a change of the cluster's
+// directory needs (rule N2). Call it before a test stops a server of a new cluster, because the volume can be healthy
+// before the servers count. If b dies before c has fetched the directories of both a and b, c does not count until b
+// returns, and commands that change the directory are refused.
+func (c *cluster) awaitDirectories() {
+	c.t.Helper()
+	for _, s := range c.servers {
+		c.await(soon, "the directory of "+s.id+" counts toward a majority", func() (bool, string) {
+			text, err := os.ReadFile(filepath.Join(s.dir, "directory"))
+			if err != nil {
+				return false, err.Error()
+			}
+			return bytes.Contains(text, []byte(`{"merged":true}`)), string(text)
+		})
 	}
 }
 

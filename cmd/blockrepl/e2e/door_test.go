@@ -40,6 +40,7 @@ func startDoors(t *testing.T, o setup) *cluster {
 		s.start()
 	}
 	c.awaitHealthy()
+	c.awaitDirectories()
 	for _, d := range c.doors {
 		c.awaitDoor(d)
 	}
@@ -392,6 +393,7 @@ func TestDoorBesideTheReleasedVersion(t *testing.T) {
 	d := c.doors[0]
 	d.start()
 	c.awaitHealthy()
+	c.awaitDirectories()
 	upgrade := func(s *server) {
 		s.stop(syscall.SIGTERM)
 		s.program = ""

@@ -30,6 +30,7 @@ func TestVolumeHealsAndDrainsWhileAClientWrites(t *testing.T) {
 		})
 	}
 	awaitOn("a", "b", "c")
+	c.awaitDirectories()
 	rng := newRand(t)
 	l := startLoad(t, newHistory(rng, killBlocks), rng, loadSetup{clients: 1, depth: 2, reads: 2, only: "db", wait: hungWait}, b)
 	l.awaitWrites(c, 50, soon)

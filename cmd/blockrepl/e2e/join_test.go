@@ -47,14 +47,10 @@ func TestServerJoinsARunningCluster(t *testing.T) {
 	t.Parallel()
 	pki := filepath.Join(t.TempDir(), "pki")
 	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
-	c := newCluster(t, setup{size: "16MiB", onDegraded: "majority", tables: func(s *server) string {
+	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", tables: func(s *server) string {
 		dir := filepath.Join(pki, "server-"+s.id)
 		return peerTLS(dir)
 	}})
-	for _, s := range c.servers {
-		s.start()
-	}
-	c.awaitHealthy()
 	away := c.slave()
 	away.kill()
 	m := c.master()
@@ -125,11 +121,7 @@ func TestRunningServerIsRetiredWhileAnotherIsDown(t *testing.T) {
 	t.Parallel()
 	pki := filepath.Join(t.TempDir(), "pki")
 	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
-	c := newCluster(t, setup{size: "16MiB", onDegraded: "majority", tables: func(s *server) string { return peerTLS(filepath.Join(pki, "server-"+s.id)) }})
-	for _, s := range c.servers {
-		s.start()
-	}
-	c.awaitHealthy()
+	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", tables: func(s *server) string { return peerTLS(filepath.Join(pki, "server-"+s.id)) }})
 	m, dead := c.master(), c.slave()
 	d := c.joins("d", pki, m)
 	c.await(soon, "d has announced itself", func() (bool, string) {

@@ -101,6 +101,7 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 		s.start()
 	}
 	c.awaitHealthy()
+	c.awaitDirectories()
 	rng := newRand(t)
 	l := startLoad(t, newHistory(rng, killBlocks), rng, loadSetup{clients: 1, depth: 8, reads: 2, only: "db", wait: 10 * time.Second}, c.servers[1:]...)
 	l.awaitWrites(c, 50, soon)

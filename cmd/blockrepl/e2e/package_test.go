@@ -175,6 +175,7 @@ func TestPackageOperationsKeepData(t *testing.T) {
 	}
 	r.write("etc/blockrepl/blockrepl.toml", c.toml(c.server("a")), 0o644) // which the scripts ask
 	c.awaitHealthy()
+	c.awaitDirectories()
 	block := bytes.Repeat([]byte("kept"), 1024)
 	conn, err := dial(c.master(), "client=db1")
 	if err != nil {

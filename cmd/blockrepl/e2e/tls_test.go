@@ -23,16 +23,12 @@ func startTLSCluster(t *testing.T) (c *cluster, pki string) {
 	pki = filepath.Join(t.TempDir(), "pki")
 	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1",
 		"--client", "db1", "--client", "db2", "--client", "reader"), 0, "client-db1")
-	c = newCluster(t, setup{size: "16MiB", tables: func(s *server) string {
+	c = startCluster(t, setup{size: "16MiB", tables: func(s *server) string {
 		dir := filepath.Join(pki, "server-"+s.id)
 		files := fmt.Sprintf("cert = %q\nkey = %q\nca = %q\n", dir+"/server-cert.pem", dir+"/server-key.pem", dir+"/ca-cert.pem")
 		return "\n[nbd_tls]\nmode = \"require\"\n" + files + "[[nbd_tls.client]]\nname = \"db1\"\n[[nbd_tls.client]]\nname = \"db2\"\n" +
 			"[[nbd_tls.client]]\nname = \"reader\"\naccess = \"read-only\"\n\n[peer_tls]\n" + files
 	}})
-	for _, s := range c.servers {
-		s.start()
-	}
-	c.awaitHealthy()
 	return c, pki
 }
 
