@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -117,8 +118,17 @@ func (i *invitations) redeem(secret []byte, now time.Time, use func(*invitation)
 	return nil
 }
 
-// InviteAgain is the advice that accompanies every rejected token.
-const InviteAgain = "type `blockrepl server invite` again, for a new one"
+// InviteAgain is the advice for a token that cannot be used.
+const InviteAgain = "type `blockrepl server invite` again, for a new token"
+
+// joinAdvice returns the advice for a join that has failed with err. The error of a missing majority advises
+// --no-majority, which `blockrepl join` does not have.
+func joinAdvice(err error) string {
+	if _, few := errors.AsType[*directory.NoMajorityError](err); few {
+		return "that flag belongs to `blockrepl server invite`, which prints a new token; or repeat this command once a majority answers, because this token stays valid until it expires"
+	}
+	return InviteAgain
+}
 
 // invite serves POST /v1/invite, and its dry run.
 func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
@@ -263,7 +273,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	})
 	if err != nil && !errors.Is(err, errPlanned) {
 		r.log.Warn("a server may not join the cluster: its request to join was refused", "addr", req.RemoteAddr, "err", err)
-		admin.Fail(w, err, InviteAgain)
+		admin.Fail(w, err, joinAdvice(err))
 		return
 	}
 	out.Servers = r.serversFor(out.Server)

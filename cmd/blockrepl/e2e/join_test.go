@@ -116,6 +116,37 @@ func TestServerJoinsARunningCluster(t *testing.T) {
 	c.finish()
 }
 
+// `join` has no --no-majority, so its refusal must name the command that has it. The test then follows both pieces of
+// advice: it invites with the flag, and it starts the servers and reuses the first token.
+func TestJoinWithoutAMajoritySaysHowToGoOn(t *testing.T) {
+	t.Parallel()
+	pki := makePKI(t)
+	c := startCluster(t, setup{size: "16MiB", tables: func(s *server) string { return peerTLS(filepath.Join(pki, "server-"+s.id)) }})
+	a := c.server("a")
+	// invite returns the arguments of the line that the new server types.
+	invite := func(id string, options ...string) []string {
+		t.Helper()
+		out := a.command(append([]string{"invite", id, fmt.Sprintf("127.0.0.1:%d", freePort(t)), "--dir", pki}, options...)...)
+		wantExit(t, out, 0, "blockrepl join "+a.peers)
+		_, line, _ := strings.Cut(out.stdout, "blockrepl ")
+		return append(strings.Fields(line), "--dir", filepath.Join(c.dir, "etc-"+id))
+	}
+	joinX := invite("x")
+	c.server("b").kill()
+	c.server("c").kill()
+	c.await(soon, "a has lost its majority", func() (bool, string) {
+		o := cli(t, append(joinX, "--dry-run")...)
+		return o.code != 0, o.String()
+	})
+	wantExit(t, cli(t, joinX...), 3, "start 1 of b", "that flag belongs to `blockrepl server invite`", "this token stays valid")
+	wantExit(t, cli(t, invite("y", "--no-majority")...), 0, "server y")
+
+	c.server("b").start()
+	c.server("c").start()
+	c.awaitHealthy()
+	wantExit(t, cli(t, joinX...), 0, "server x")
+}
+
 // The majority needs the answer of the server whose certificate the command bars.
 func TestRunningServerIsRetiredWhileAnotherIsDown(t *testing.T) {
 	t.Parallel()
