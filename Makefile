@@ -1,14 +1,14 @@
 # blockrepl: build, try, test. A fresh Debian 12 with Go, make and git is enough, and gcc for `make race`;
 # `make deps` (root) installs the NBD clients that the tests talk to.
 
-VERSION ?= 0.6.0
+VERSION ?= 0.7.0-dev
 COMMIT  := $(shell git rev-parse --short=12 HEAD 2>/dev/null)
 DATE    := $(shell git log -1 --format=%cs 2>/dev/null)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.date=$(DATE)
 
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
-S3SERVER    := github.com/versity/versitygw/cmd/versitygw@v1.8.0
+APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
+S3SERVER    := github.com/versity/versitygw/cmd/versitygw@v1.12.0
 # Debian's packages for `make test`, and for all other tests.
 CLIENTS     := nbdkit qemu-utils libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs gnutls-bin mount systemd
 PACKAGES    := $(CLIENTS) qemu-system-x86 perl kmod iproute2 iptables xz-utils chromium
@@ -198,17 +198,17 @@ fmt:
 	@out=$$(git ls-files '*.go' | xargs -r gofmt -l); if [ -n "$$out" ]; then echo "gofmt these:"; echo "$$out"; exit 1; fi
 
 vet:
-	go vet ./... ./.ci/report ./.ci/campaign
+	go vet ./... ./.ci/campaign
 	go vet -C deploy/csi ./...
 	go vet -C deploy/terraform ./...
 
 ## lint: staticcheck with staticcheck.conf
 lint:
-	go run $(STATICCHECK) ./... ./.ci/report ./.ci/campaign
+	go run $(STATICCHECK) ./... ./.ci/campaign
 	go run -C deploy/csi $(STATICCHECK) ./...
 	go run -C deploy/terraform $(STATICCHECK) ./...
 
-## api: programs written against the released commits still compile
+## api: programs written against the last release still compile
 api:
 	GOBIN=$(CURDIR)/bin/apidiff go install $(APIDIFF)
 	.ci/api bin/apidiff/apidiff

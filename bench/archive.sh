@@ -98,7 +98,7 @@ measure() {
 
 base() {
 	serve "$(printf '[archive]\nurl = "%s"\nkey = "%s"\nevery = "1s"' "$url" "$work/key")"
-	ask archive wait vol0
+	ask backup wait vol0
 }
 
 mkdir -p "$work"/s3/{blockrepl,restic} "$work/source"
@@ -134,6 +134,6 @@ stop
 rm -r "$work/data"
 
 serve
-measure "blockrepl restore" ask restore vol0 --from "$url" --key "$work/key"
+measure "blockrepl restore" ask backup restore vol0 --archive "$url" --key "$work/key"
 [[ $(nbdcopy "nbd://$nbd/vol0" - | cksum) == "$sum" ]] || die "the restored volume differs from the source"
 stop

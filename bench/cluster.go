@@ -84,7 +84,7 @@ func (c cluster) useTLS() {
 	pki := subdir(c[0].b.tmp) + "/pki"
 	for _, s := range c {
 		host, _, _ := strings.Cut(s.peer, ":")
-		s.b.exec(*binary, "cert", "--dir", pki, "--cluster", "bench", "--server", s.id+"="+host)
+		s.b.exec(*binary, "cert", "create", "--dir", pki, "--cluster", "bench", "--for-server", s.id+"="+host)
 		dir := pki + "/server-" + s.id
 		s.keys += fmt.Sprintf("\npeer_tls = {cert = %q, key = %q, ca = %q}", dir+"/server-cert.pem", dir+"/server-key.pem", dir+"/ca-cert.pem")
 	}

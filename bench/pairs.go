@@ -114,10 +114,10 @@ func (b *bench) past(servers int) {
 	b.preload(&peer{cluster: c}, c[0].uri())
 	b.pairs(fmt.Sprint("fresh snapshot, servers: ", servers), pastPairs, func(had, with bool) figures {
 		if had {
-			must(c[0].api.Bookmark(b.requestContext(), "vol0", client.BookmarkRequest{Name: "past", Remove: true}))
+			must(c[0].api.Snapshot(b.requestContext(), "vol0", client.SnapshotRequest{Name: "past", Remove: true}))
 		}
 		if with {
-			must(c[0].api.Bookmark(b.requestContext(), "vol0", client.BookmarkRequest{Name: "past"}))
+			must(c[0].api.Snapshot(b.requestContext(), "vol0", client.SnapshotRequest{Name: "past"}))
 		}
 		c.settle()
 		return b.fio(nbdEngine(c[0].uri()), "--rw=randwrite --bs=4k --iodepth=32 "+pinClient)

@@ -33,7 +33,7 @@ func (b *bench) paths() {
 	// meanwhile start and warm up the other servers.
 	s.create("followed", sizeBytes())
 	b.fill(slave.engine("followed"))
-	s.command("set", "followed", "follow=master")
+	s.command("volume", "set", "followed", "follow=master")
 	var writer errgroup.Group
 	var took float64
 	writer.Go(func() error { return catch(func() { took = timed(func() { s.attractMaster("followed", slave) }) }) })

@@ -133,7 +133,7 @@ func (r *recoverySite) purge(name string) {
 	if kept == "" {
 		failf("nothing of %s is set aside", name)
 	}
-	r.command("volume", "remove", kept, "--yes")
+	r.command("volume", "remove", kept, "--yes", "--accept-loss")
 }
 
 func (r *recoverySite) status(name string) client.VolumeStatus {

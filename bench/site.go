@@ -94,7 +94,7 @@ func (s *site) create(name string, size int64) {
 		ids = append(ids, server.id)
 	}
 	s.retry(s.servers[0].proc, func() { s.command("volume", "create", name, fmt.Sprint(size), "--servers", strings.Join(ids, ",")) })
-	s.command("set", name, "follow=off")
+	s.command("volume", "set", name, "follow=off")
 	for _, server := range s.servers {
 		server.await("healthy", healthy)
 	}

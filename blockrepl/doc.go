@@ -20,6 +20,7 @@
 //
 // The folder snapshot/ gathers the code for snapshots, and so spans three floors: packages pointintime and transfer
 // belong to the floor of volume/, package snapshot to that of store/, and package schedule to that of core/.
+// Package report/status asks the whole server and its plugs, so it belongs to the floor of operation/.
 // Packages base/backoff and base/parse import nothing of ours, so the client may use them too.
 //
 // # Features
@@ -35,7 +36,7 @@
 //
 // # Packages for other programs
 //
-// Packages nbd, journal and blockrepl/client, with nbd/nbdclient, nbd/nbdtest and journal/record, keep their
-// import paths and their exported names from release to release. All other packages belong to the program and
-// may move.
+// Packages nbd and journal, with nbd/nbdclient, nbd/nbdtest and journal/record, keep their import paths and their
+// exported names from release to release. Package blockrepl/client keeps the names that the manual shows. All other
+// packages belong to the program and may move.
 package blockrepl

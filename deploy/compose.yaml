@@ -11,8 +11,9 @@ x-server: &server
     BLOCKREPL_NBD: "0.0.0.0:10809"
     BLOCKREPL_PEERS: "0.0.0.0:10810"
     BLOCKREPL_METRICS: "0.0.0.0:10812"
+    # BLOCKREPL_METRICS_FROM: "172.16.0.0/12" # who may read the metrics
     BLOCKREPL_SERVERS: "a=a:10810;b=b:10810;c=c:10810"
-    BLOCKREPL_VOLUMES: "vol0 size=1GiB servers=a,b,c on_degraded=majority"
+    BLOCKREPL_VOLUMES: "vol0 size=1GiB servers=a,b,c"
     BLOCKREPL_INSECURE: "true" # the network of this file's containers alone
 services:
   a:

@@ -51,7 +51,7 @@ kind: ServiceAccount
 metadata:
   name: blockrepl-csi-node
   namespace: kube-system
-  # After a rollback to 0.4.0, or with shares turned off, the DaemonSet still names this account, because Helm leaves the
+  # With shares turned off, the DaemonSet still names this account, because Helm leaves the
   # field serviceAccount that Kubernetes has filled in. Without the account, no pod of the driver could start.
   annotations: {helm.sh/resource-policy: keep}
 ---
@@ -122,8 +122,6 @@ rules:
   - {apiGroups: [storage.k8s.io], resources: [storageclasses, csinodes, volumeattributesclasses], verbs: [get, list, watch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch]}
-  # The driver deletes a pod that has taken the room of a server or driver on a full node.
-  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
 ---
 # Source: blockrepl-csi/templates/servers.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -159,7 +157,7 @@ metadata:
   namespace: blockrepl-guards
 rules:
   - {apiGroups: [""], resources: [pods], verbs: [list, create, delete]}
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [blockrepl-drain-guards, blockrepl-guard], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [blockrepl-drain-guards], verbs: [get, patch]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, list, create, delete]}
 ---
 # Source: blockrepl-csi/templates/rbac.yaml
@@ -170,10 +168,8 @@ metadata:
   namespace: kube-system
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update, delete]}
-  # The driver resizes a server's pod that waits for room on a full node.
+  # The driver warns of a server or driver that waits for room on a full node.
   - {apiGroups: [""], resources: [pods], verbs: [list]}
-  - {apiGroups: [""], resources: [pods/resize], verbs: [patch]}
-  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [blockrepl-server], verbs: [get]}
 ---
 # Source: blockrepl-csi/templates/servers.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -321,7 +317,7 @@ spec:
       imagePullSecrets: []
       initContainers:
         - name: modprobe
-          image: blockrepl-csi:0.6.0
+          image: blockrepl-csi:0.7.0-dev
           # The host's own modprobe reads modules that are compressed in another way, such as Alpine's.
           command:
             - sh
@@ -335,7 +331,7 @@ spec:
             - {name: host, mountPath: /host, readOnly: true, mountPropagation: HostToContainer}
       containers:
         - name: driver
-          image: blockrepl-csi:0.6.0
+          image: blockrepl-csi:0.7.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --node=$(NODE)
@@ -416,7 +412,7 @@ spec:
       imagePullSecrets: []
       containers:
         - name: server
-          image: blockrepl-csi:0.6.0
+          image: blockrepl-csi:0.7.0-dev
           command: [blockrepl-agent]
           args:
             - --node=$(NODE)
@@ -477,12 +473,12 @@ spec:
                 matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
       containers:
         - name: driver
-          image: blockrepl-csi:0.6.0
+          image: blockrepl-csi:0.7.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --record-claims
             - --guards=blockrepl-guards
-            - --guard-image=blockrepl-csi:0.6.0
+            - --guard-image=blockrepl-csi:0.7.0-dev
             - --shares=blockrepl-shares
             - --probes=127.0.0.1:10813
             - --purge=false
@@ -491,9 +487,7 @@ spec:
           env:
             # Commands that are typed with `kubectl exec` need it too.
             - {name: BLOCKREPL_CSI_ADMIN, value: "unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811"}
-            # The settings below are variables, because an image of 0.5.0 would refuse them as flags.
-            - {name: BLOCKREPL_CSI_MAKE_ROOM, value: "true"}
-            - {name: BLOCKREPL_CSI_FIT_SERVERS, value: "true"}
+            - {name: BLOCKREPL_CSI_WATCH_PODS, value: "true"}
           startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
           livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
           readinessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}

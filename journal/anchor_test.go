@@ -71,7 +71,7 @@ func TestNothingIsCreatedInADirectoryThatTookThePath(t *testing.T) {
 	}
 }
 
-// Releases up to 0.5.0 use pebble's lock.
+// Any other program that opens the database takes pebble's lock.
 func TestLockExcludesPebblesLock(t *testing.T) {
 	o := dataDiskOptions(nil, t.TempDir())
 	lock, err := vfs.Default.Lock(filepath.Join(o.Dir, "LOCK"))

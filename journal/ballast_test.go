@@ -84,3 +84,45 @@ func TestJournalNamesItsRequirementsToOpen(t *testing.T) {
 		mustClose(t, j)
 	})
 }
+
+// Bug: the journal failed for good at a quota that statfs does not show.
+func TestJournalIsFullWhileItsQuotaIsUsedUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := &smallDisk{FS: vfs.NewMem(), t: t}
+		disk.size.Store(1 << 30)
+		o := options(t, disk)
+		o.MemTableBytes, o.ReserveBytes = 4<<20, 16<<20
+		j := mustOpen(t, o)
+		time.Sleep(2 * cleanEvery)
+		j.Free()
+		synctest.Wait()
+		l := mustLog(t, j, vol1)
+		disk.quota.Store(disk.used())
+		recs := chain(vol1, record.Pos{}, 1000, 3000)
+		for i := 0; i < len(recs); i += 100 {
+			mustWrite(t, l, Batch{Records: recs[i : i+100], Urgent: true})
+		}
+		for _, quota := range []int64{disk.quota.Load(), 0} {
+			disk.quota.Store(quota)
+			for range 3 {
+				time.Sleep(2 * cleanEvery)
+				j.Free()
+			}
+			if free := j.Free(); (free == 0) != (quota > 0) {
+				t.Errorf("with a quota of %d bytes, %d are free", quota, free)
+			}
+		}
+		checkHolds(t, l, record.Pos{}, recs)
+		mustClose(t, j)
+	})
+}
+
+// Bug: the error asked for megabytes, although the file system lacked inodes.
+func TestRefusalOfADiskWithFreeSpaceNamesInodesAndQuotas(t *testing.T) {
+	disk := &smallDisk{FS: vfs.NewMem(), t: t}
+	disk.size.Store(1 << 30)
+	disk.quota.Store(1)
+	if _, err := Open(options(t, disk)); !errors.Is(err, ErrNoSpace) || !strings.Contains(err.Error(), "inodes") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -89,7 +89,8 @@ func (j *Journal) closeLogsAndDB() error {
 			}
 			j.recycle()
 			j.freePacks()
-			errs = append(errs, j.endPayloads(), j.syncAll())
+			j.payloads.drop()
+			errs = append(errs, j.syncAll())
 		}
 		j.payloads.close()
 	}

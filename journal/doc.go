@@ -84,7 +84,7 @@
 // fills whole blocks. Bit 31 of its block number is set. A file that has lent a payload is removed, not reused.
 //
 // The first large record raises the format to "blockrepl journal 2", and the first bare one to "blockrepl journal 3".
-// A program refuses a journal whose format it does not know. Close returns to format 1 if no payload files are left.
+// A program refuses a journal whose format it does not know.
 //
 // # Packed files
 //
@@ -107,8 +107,8 @@
 //
 // A file is synced before its entry is written, and bytes after its last record are ignored. A log may have records
 // with keys before its packed ones, but none after them. A trim removes whole files and punches a hole over the start
-// of the next. The first packed record raises the format to "blockrepl journal 4", and Close lowers the format again
-// if no packed files are left. A copied log may have placeholders for damaged records (copydamage.go).
+// of the next. The first packed record raises the format to "blockrepl journal 4".
+// A copied log may have placeholders for damaged records (copydamage.go).
 // A payload that begins at a block boundary may be a reflink (packreflink.go).
 //
 // # Trim

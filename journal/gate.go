@@ -1,11 +1,15 @@
 package journal
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -18,8 +22,10 @@ type gate struct {
 	detach   bool
 	isShut   chan struct{}
 	released chan struct{} // closed when no descriptor is left
-	calls    sync.WaitGroup
-	lock     io.Closer // the lock of the directory, or nil
+	// overQuota is set when a quota has refused a call, and cleared when the ballast has been made again.
+	overQuota atomic.Bool
+	calls     sync.WaitGroup
+	lock      io.Closer // the lock of the directory, or nil
 
 	mu      sync.Mutex // guards the fields below, and orders calls.Add before shut; no I/O under it
 	files   map[*gatedFile]bool
@@ -50,7 +56,8 @@ func through[T any](g *gate, call func() (T, error)) (none T, _ error) {
 	g.mu.Unlock()
 	if !g.detach {
 		defer g.calls.Done()
-		return call()
+		value, err := call()
+		return value, g.quotaAsFull(err)
 	}
 	var result struct {
 		value T
@@ -64,10 +71,19 @@ func through[T any](g *gate, call func() (T, error)) (none T, _ error) {
 	}()
 	select {
 	case <-done:
-		return result.value, result.err
+		return result.value, g.quotaAsFull(result.err)
 	case <-g.isShut:
 		return none, ErrClosed
 	}
+}
+
+// quotaAsFull turns EDQUOT into ENOSPC, the only error that pebble knows as a full disk.
+func (g *gate) quotaAsFull(err error) error {
+	if !errors.Is(err, syscall.EDQUOT) {
+		return err
+	}
+	g.overQuota.Store(true)
+	return fmt.Errorf("%v: %w", err, syscall.ENOSPC)
 }
 
 // do is like through, for a call that returns only an error.

@@ -284,6 +284,7 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 		w.compact(ctx, j)
 		if j.space.hasSpaceForBallast() {
 			j.ballast.make()
+			j.gate.overQuota.CompareAndSwap(true, j.ballast.needsCreating())
 		}
 	}
 }

@@ -115,6 +115,7 @@ func (j *Journal) start(ballastBytes int64) error {
 	j.packs.init(j)
 	j.janitor.init() // before openDB, because pebble flushes while it opens
 	j.space.init(&j.o)
+	j.space.quota = &j.gate.overQuota
 	j.space.ballast, j.space.logged, j.space.work = j.ballast, j.files.logged.Load, j.janitor.wake
 	if err := j.openDB(); err != nil {
 		return fmt.Errorf("open journal %s: %w", o.Dir, j.lacksSpace(err))

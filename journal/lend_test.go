@@ -204,7 +204,7 @@ func TestBarePayloadLayoutIsStable(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustClose(t, j)
-	if got := formatOf(t, mustOpen(t, o)); got != formatName {
+	if got := formatOf(t, mustOpen(t, o)); got != formatName3 {
 		t.Errorf("with nothing kept: %q", got)
 	}
 }

@@ -89,7 +89,7 @@ func TestPackedRecordsFollowOnesInPebble(t *testing.T) {
 	j = mustOpen(t, o)
 	l = mustLog(t, j, vol1)
 	checkHolds(t, l, recs[599].Pos(), nil)
-	if got := formatOf(t, j); got != formatName || l.state.packed || len(packedFiles(t, o.FS)) > 0 {
+	if got := formatOf(t, j); got != formatName4 || l.state.packed || len(packedFiles(t, o.FS)) > 0 {
 		t.Errorf("after the trim the format is %q, with the state %+v and the files %v", got, l.state, packedFiles(t, o.FS))
 	}
 }
@@ -307,8 +307,7 @@ func TestFilesDoNotGrowWithVolumesTimesFlushes(t *testing.T) {
 				if kind == "trimmed before a restart" {
 					written = hideAndReopen(t, &j, written)
 				}
-				time.Sleep(2 * thinEvery)
-				synctest.Wait()
+				synctest.Sleep(2 * thinEvery)
 				if names, err := o.FS.List(o.Dir); len(names) > 2*volumes || err != nil {
 					t.Errorf("%d volumes have %d files: %v", volumes, len(names), err)
 				}

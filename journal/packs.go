@@ -302,10 +302,3 @@ func (p *packs) bytes() (sum int64) {
 	}
 	return sum
 }
-
-// exist reports whether the journal may have packed files.
-func (p *packs) exist() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.files) > 0 || p.hidden
-}

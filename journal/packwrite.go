@@ -170,7 +170,7 @@ var errPackSync = errors.New("sync")
 // packFailed handles an error from appending to a packed file. If the disk is full, it undoes the appends and returns
 // ErrNoSpace. Any other error fails the journal.
 func (j *Journal) packFailed(err error, undo []release) error {
-	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	full := errors.Is(err, syscall.ENOSPC)
 	if !full || errors.Is(err, errPackSync) {
 		j.stop.fail(fmt.Errorf("append to a packed file: %w", err))
 		return j.Err()

@@ -30,9 +30,12 @@ const (
 // errPayload means that a record's header is intact but its payload is not.
 var errPayload = fmt.Errorf("%w: its payload is not whole", record.ErrCorrupt)
 
-// torn reports whether err may come from a payload that a crash left incomplete, rather than from a bad disk. EIO does
-// not count, because a crash leaves every block readable.
-func torn(err error) bool { return errors.Is(err, errPayload) && !errors.Is(err, syscall.EIO) }
+// torn reports whether err may come from a payload that a crash left incomplete. Of the system's errors only a missing
+// file counts, because a crash leaves every block readable.
+func torn(err error) bool {
+	errno, bySystem := errors.AsType[syscall.Errno](err)
+	return errors.Is(err, errPayload) && (!bySystem || errno == syscall.ENOENT)
+}
 
 // spot is the location of a large record in the payload files: the file's number, and the block within it.
 type spot struct {

@@ -344,29 +344,6 @@ func (f *payloadFile) entry() fileEntry {
 	return e
 }
 
-// endPayloads lowers the format, so that older releases can open the journal: to version 3 if no packed files are
-// left, and to version 1 if no payload files are left either.
-func (j *Journal) endPayloads() error {
-	p := &j.payloads
-	p.drop()
-	p.mu.Lock()
-	none := len(p.files) == 0 && len(p.idle) == 0 && !p.hidden
-	p.mu.Unlock()
-	version := int32(packFormat - 1)
-	if none {
-		version = 1
-	}
-	if j.packs.exist() || p.format.Load() <= version {
-		return nil
-	}
-	b := dbOf(j).NewBatch()
-	if err := b.Set([]byte{keyFormat}, []byte(formatNames[version]), nil); err != nil {
-		return fmt.Errorf("write format: %w", err)
-	}
-	_, err := commitBatch(j, b, false)
-	return err
-}
-
 // close closes the files after the last write.
 func (p *payloads) close() {
 	p.mu.Lock()

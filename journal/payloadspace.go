@@ -82,7 +82,7 @@ func (f *payloadFile) grow(size int64) bool {
 }
 
 // allocate extends a payload file from one size to another. On btrfs it only leaves a hole, because btrfs frees an
-// extent only as a whole: a single payload that an image still shares would pin all of the allocated range.
+// extent only as a whole: a reused file would pin all of the allocated range beside the blocks that replace it.
 func (p *payloads) allocate(f vfs.File, from, to int64) error {
 	defer p.spent(to - from)
 	var on unix.Statfs_t

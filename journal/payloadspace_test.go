@@ -63,8 +63,7 @@ func mustTrim(t *testing.T, l *Log, upto record.Seq) {
 
 // pass lets time pass and the janitor finish.
 func pass(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func TestOneLargeWriteTakesOnlyItsOwnSpace(t *testing.T) {

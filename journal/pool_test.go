@@ -32,6 +32,9 @@ func memoryOf(t *testing.T, journals int) (memTables, heap int64) {
 		for range 240 / journals {
 			mustWrite(t, l, Batch{Records: chain(vol1, l.Last(), 256, 4096)})
 			noError(t, l.Trim(l.Last().Seq))
+			// Pebble's queue of memtables still points to flushed ones until it outgrows its array. How many those are
+			// depends on how far the flushes have lagged, so let none lag.
+			synctest.Wait()
 		}
 		noError(t, dbOf(j).Flush())
 		synctest.Wait()

@@ -11,8 +11,9 @@ import (
 // smallDisk is a file system in memory that can be full.
 type smallDisk struct {
 	vfs.FS
-	t    testing.TB
-	size atomic.Int64 // bytes
+	t     testing.TB
+	size  atomic.Int64 // bytes
+	quota atomic.Int64 // bytes, or 0; GetDiskUsage does not show it
 }
 
 func (d *smallDisk) used() (sum int64) {
@@ -58,5 +59,22 @@ func (f *smallDiskFile) Write(p []byte) (int, error) {
 	if f.disk.used()+int64(len(p)) > f.disk.size.Load() {
 		return 0, syscall.ENOSPC
 	}
+	if err := f.disk.checkQuota(len(p)); err != nil {
+		return 0, err
+	}
 	return f.File.Write(p)
+}
+
+func (f *smallDiskFile) WriteAt(p []byte, off int64) (int, error) {
+	if err := f.disk.checkQuota(len(p)); err != nil {
+		return 0, err
+	}
+	return f.File.WriteAt(p, off)
+}
+
+func (d *smallDisk) checkQuota(bytes int) error {
+	if quota := d.quota.Load(); quota > 0 && d.used()+int64(bytes) > quota {
+		return syscall.EDQUOT
+	}
+	return nil
 }

@@ -18,6 +18,7 @@ type space struct {
 	reserve int64
 	ask     func() (int64, error)
 	ballast *ballast
+	quota   *atomic.Bool // gate.overQuota
 	logged  func() int64 // bytes in pebble's WAL files, which need space again when they are flushed to tables
 	work    func()       // wakes the janitor; must not wait
 	short   atomic.Bool  // the last check found less than cleanBelow beyond the reserve
@@ -72,6 +73,9 @@ func (s *space) lookLocked() (int64, error) {
 		if err != nil {
 			return 0, fmt.Errorf("ask for free space: %w", err)
 		}
+		if s.awaitsQuota() {
+			free = min(free, s.reserve)
+		}
 		s.known = min(free, boundless)
 		s.at = now
 		s.written = 0
@@ -84,6 +88,10 @@ func (s *space) lookLocked() (int64, error) {
 	}
 	return s.known - s.written, nil
 }
+
+// awaitsQuota reports whether a quota has cost the ballast. The file system may not show its quotas, so the disk counts as
+// full until the ballast fits again.
+func (s *space) awaitsQuota() bool { return s.quota.Load() && s.ballast.needsCreating() }
 
 // need describes how much disk space a write needs, and how far it may use the reserve.
 type need struct {
@@ -155,7 +163,7 @@ func (s *space) full() {
 
 // hasSpaceForBallast reports whether the ballast is missing and can be recreated without starving clients.
 func (s *space) hasSpaceForBallast() bool {
-	return s.ballast.needsCreating() && s.look() >= s.reserve+s.ballast.want+cleanBelow/2-s.ballast.bytes()
+	return s.awaitsQuota() || s.ballast.needsCreating() && s.look() >= s.reserve+s.ballast.want+cleanBelow/2-s.ballast.bytes()
 }
 
 // diskFull frees space before a write that failed with ENOSPC is retried. It removes old WAL files and spare payload
@@ -163,7 +171,7 @@ func (s *space) hasSpaceForBallast() bool {
 func (j *Journal) diskFull() {
 	j.files.drop()
 	j.payloads.drop()
-	if free, err := j.space.ask(); err != nil || free < slackBytes {
+	if free, err := j.space.ask(); err != nil || free < slackBytes || j.gate.overQuota.Load() {
 		if !j.storesOnlyState() || !j.ballast.shrink(slackBytes) {
 			j.ballast.remove()
 		}
@@ -190,5 +198,8 @@ func (j *Journal) lacksSpace(err error) error {
 		}
 	}
 	free, _ := j.space.ask() // 0 on error, which is right for a full disk
+	if free > need {
+		return fmt.Errorf("%w: its file system refuses writes although %d MiB are free; check its inodes with `df -i`, and its quotas", ErrNoSpace, free>>20)
+	}
 	return fmt.Errorf("%w: its file system has %d MiB free, and the start needs up to %d MiB; free some space there, and start the server again, as systemd does by itself", ErrNoSpace, free>>20, need>>20+1)
 }

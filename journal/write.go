@@ -522,7 +522,8 @@ func (j *Journal) fail(cause error) {
 	}
 	if j.failure.CompareAndSwap(nil, &err) {
 		close(j.failed)
-		if !j.givenUp.Load() { // the caller of Abandon knows the cause, which need not be a fault
+		// The caller of Abandon knows the cause, which need not be a fault. So does the caller of Open, which may try again.
+		if !j.givenUp.Load() && j.stop.opened.Load() {
 			j.o.Logger.Error("journal failed", "dir", j.o.Dir, "err", err)
 		}
 	}

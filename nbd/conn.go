@@ -17,6 +17,7 @@ import (
 type Client struct {
 	ID         uint64            // identifies the connection; unique in this server
 	Addr       string            // the peer's host without port, or "unix:uid=N"
+	PID        int               // the process that has connected to a unix socket; 0 if this process cannot see it
 	RemoteAddr net.Addr          //
 	TLS        bool              // the connection is encrypted
 	TLSName    string            // common name, else first DNS name, of the verified client certificate; else ""
@@ -96,7 +97,7 @@ type conn struct {
 func newConn(s *Server, sock net.Conn, listener string) *conn {
 	c := &conn{server: s, sock: sock, raw: rawConn(sock), quota: newQuota(s.limits, &s.budget)}
 	c.client = &Client{
-		ID: s.nextID.Add(1), Addr: peerAddr(sock, c.raw), RemoteAddr: sock.RemoteAddr(),
+		ID: s.nextID.Add(1), Addr: peerAddr(sock, c.raw), PID: peerPID(sock, c.raw), RemoteAddr: sock.RemoteAddr(),
 		Listener: listener, Since: time.Now(), conn: c,
 	}
 	c.log = s.log.With("client", c.client.ID, "addr", c.client.Addr)

@@ -84,6 +84,19 @@ func peerAddr(conn net.Conn, raw syscall.RawConn) string {
 	}
 }
 
+// peerPID returns the id of the process that has connected to a unix socket, or 0. The kernel gives 0 for a process
+// outside this pid namespace.
+func peerPID(conn net.Conn, raw syscall.RawConn) (pid int) {
+	if _, ok := conn.RemoteAddr().(*net.UnixAddr); ok {
+		control(raw, func(fd int) {
+			if cred, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+				pid = int(cred.Pid)
+			}
+		})
+	}
+	return pid
+}
+
 // tune sets the options of an accepted socket. It ignores errors, because they mean only that the connection is already
 // dead, or will be a little slower.
 func tune(conn net.Conn, keepAlive time.Duration) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -48,7 +49,7 @@ func sample(t *testing.T) *runner {
 	if _, err := output(r.root, "git", "init"); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{"go.mod": "module m\ngo 1.26\n", ".gitignore": "bin", failedSeeds: "", "p/p_test.go": sampleTests, "p/testdata/input": "good"} {
+	for name, text := range map[string]string{"go.mod": "module m\ngo 1.27\n", ".gitignore": "bin", failedSeeds: "", "p/p_test.go": sampleTests, "p/testdata/input": "good"} {
 		write(t, r, name, text)
 	}
 	return r
@@ -117,7 +118,7 @@ func TestStepWithDeadlinesRunsAlone(t *testing.T) {
 		r := &runner{lanes: 2, out: io.Discard}
 		var running atomic.Int32
 		var got []int
-		for _, res := range r.each(t.Context(), []step{{}, {}, {}, {alone: true}, {}, {}}, func(step) result {
+		for _, res := range r.each(t.Context(), []step{{}, {}, {}, {load: alone}, {}, {}}, func(step) result {
 			running.Add(1)
 			defer running.Add(-1)
 			time.Sleep(time.Second)
@@ -128,6 +129,25 @@ func TestStepWithDeadlinesRunsAlone(t *testing.T) {
 		}
 		if want := []int{2, 2, 1, 1, 2, 2}; !slices.Equal(got, want) {
 			t.Errorf("steps at the same time: got %v, want %v", got, want)
+		}
+	})
+}
+
+func TestSimulatorsRunOnlyBesideStepsInRealTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &runner{lanes: 2, out: io.Discard}
+		began := time.Now()
+		got := map[load][]int{}
+		steps := []step{{load: simulating}, {load: alone}, {load: waiting}, {}, {load: waiting}, {}, {load: alone}}
+		for _, res := range r.schedule(t.Context(), steps, func(s step) result {
+			defer time.Sleep(time.Second)
+			return result{step: s, Took: time.Since(began)}
+		}) {
+			got[res.load] = append(got[res.load], int(res.Took.Seconds()))
+		}
+		want := map[load][]int{computing: {0, 0}, simulating: {1}, waiting: {1, 1}, alone: {2, 3}}
+		if !maps.EqualFunc(got, want, slices.Equal) {
+			t.Errorf("the seconds at which the steps begin: got %v, want %v", got, want)
 		}
 	})
 }
@@ -172,7 +192,7 @@ func TestOnlyPlansThatHaveFailedAreSaved(t *testing.T) {
 
 func TestSearchResumesWithTheStepThatHasWaitedLongest(t *testing.T) {
 	r := sample(t)
-	steps := []step{{name: "quick", command: []string{"true"}}, {name: "endless", command: []string{"sleep", "600"}, alone: true}, {name: "last", command: []string{"true"}}}
+	steps := []step{{name: "quick", command: []string{"true"}}, {name: "endless", command: []string{"sleep", "600"}, load: alone}, {name: "last", command: []string{"true"}}}
 	if _, err := r.search(t.Context(), steps[:1], 0); err != nil {
 		t.Fatal(err)
 	}

@@ -13,20 +13,36 @@ import (
 // gate runs each step, unless the step has already passed with the same inputs. So an interrupted gate resumes, and a
 // change repeats only the steps that it can affect.
 func (r *runner) gate(ctx context.Context, steps []step) []result {
-	together := slices.DeleteFunc(slices.Clone(steps), func(s step) bool { return s.alone })
-	alone := slices.DeleteFunc(slices.Clone(steps), func(s step) bool { return !s.alone })
-	check := func(s step) result { return r.check(ctx, s) }
+	// Everything is compiled first, because a compiler would break the deadlines of a step in real time.
+	var compilers sync.WaitGroup
+	for b := range builds {
+		compilers.Go(func() {
+			for _, s := range steps {
+				if s.build == b {
+					r.binaries(ctx, s) // The step meets any error again, and reports it.
+				}
+			}
+		})
+	}
+	compilers.Wait()
+	return r.schedule(ctx, steps, func(s step) result { return r.check(ctx, s) })
+}
 
-	// The steps that run alone are compiled now, because one go command would later leave processors idle.
-	var compiler sync.WaitGroup
-	compiler.Go(func() {
-		for _, s := range alone {
-			r.binaries(ctx, s) // The step meets any error again, and reports it.
-		}
-	})
-	results := r.each(ctx, together, check)
-	compiler.Wait()
-	return append(results, r.each(ctx, alone, check)...)
+// schedule runs the computing steps, and then the steps in real time, whose idle time goes to the simulators. The
+// simulators do not begin earlier, because a plan that is starved for minutes counts as stuck.
+func (r *runner) schedule(ctx context.Context, steps []step, do func(step) result) []result {
+	byLoad := map[load][]step{}
+	for _, s := range steps {
+		byLoad[s.load] = append(byLoad[s.load], s)
+	}
+	computed := r.each(ctx, byLoad[computing], do)
+
+	var simulated []result
+	var simulators sync.WaitGroup
+	simulators.Go(func() { simulated = r.each(ctx, byLoad[simulating], do) })
+	realTime := r.each(ctx, slices.Concat(byLoad[waiting], byLoad[alone]), do)
+	simulators.Wait()
+	return slices.Concat(simulated, computed, realTime)
 }
 
 // stored is a step's success, with all that it depends on. Failures are never stored.

@@ -77,7 +77,7 @@ func (r *runner) each(ctx context.Context, steps []step, do func(step) result) [
 	lanes := make(chan struct{}, r.lanes)
 	var running sync.WaitGroup
 	for i, s := range steps {
-		if s.alone {
+		if s.load == alone {
 			running.Wait()
 		}
 		lanes <- struct{}{}
@@ -89,7 +89,7 @@ func (r *runner) each(ctx context.Context, steps []step, do func(step) result) [
 				fmt.Fprintf(r.out, "%8v  %s\n", time.Since(r.began).Round(time.Second), line(s.name, results[i:i+1]))
 			}
 		})
-		if s.alone {
+		if s.load == alone {
 			running.Wait()
 		}
 	}
@@ -158,6 +158,9 @@ func (r *runner) commandLine(ctx context.Context, s step) ([]string, error) {
 			}
 		}
 		s.tests = exactly(own)
+	}
+	if s.load == simulating {
+		binary = append([]string{"chrt", "--idle", "0"}, binary...)
 	}
 	args := slices.Concat(s.command, binary, []string{"-test.v=test2json", "-test.run=" + s.tests, "-test.paniconexit0",
 		fmt.Sprint("-test.timeout=", cmp.Or(s.limit, defaultLimit)), "-test.testlogfile=" + r.file(s, ".opened")})

@@ -97,7 +97,7 @@ func (last turns) order(steps []step) []step {
 	place := map[string]int{}
 	for i, s := range steps {
 		place[s.name] = 2 * (i % laps)
-		if s.alone {
+		if s.load == alone {
 			place[s.name]++
 		}
 	}

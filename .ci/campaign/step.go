@@ -14,6 +14,7 @@ type step struct {
 
 	pkg    string // the directory of the package whose tests run, or "" for a bare command
 	build  build
+	load   load
 	tests  string // a pattern for -test.run
 	args   string // further flags, in which $SEED stands for the seed, and $PLANS for the directory of failed plans
 	shard  int    // of the package's tests, only those with this remainder run
@@ -29,11 +30,20 @@ type step struct {
 	// without that.
 	reads    []string
 	program  bool // the tests run the program blockrepl
-	alone    bool // the tests have deadlines in real time, so no other step may run beside them
 	busy     bool // two busy loops run beside the step
 	cleansUp bool // the step may make mounts or network devices, which would stay if the end of a search cut it off
 	limit    time.Duration
 }
+
+// load says how a step uses the processors, and so which steps may run beside it.
+type load int
+
+const (
+	computing  load = iota // keeps one processor busy
+	simulating             // likewise, but in virtual time, so the step runs at idle priority
+	waiting                // has deadlines in real time, and mostly sleeps
+	alone                  // has short deadlines in real time, so only simulators may run beside it
+)
 
 func (s step) part() string {
 	part, _, _ := strings.Cut(s.name, "/")

@@ -40,32 +40,39 @@ var (
 const raceSkips = "-test.skip=^TestTidy|^TestDistanceDoesNotShrinkACopy$|^TestManyCopiersLeaveAWriterHalf$"
 
 // gateSteps lists the fixed work. The longest steps come first, so that the processors finish together.
+//
+// The fleet plays the seeds in which each command meets each fault, the seeds of the profile writers, by which the
+// mutants are found, and the first seeds of each other profile. Further seeds are the search's.
 func gateSteps(packages []string) []step {
 	steps := []step{
-		{name: "fleet/pairs", pkg: bubble, build: replaying, tests: "^TestFleet$/^pairs$", args: "-pairs -meetings", limit: time.Hour},
-		{name: "fleet/profiles", pkg: bubble, build: replaying, tests: "^TestFleet$", args: "-fleets=3 -test.skip=^TestFleet$/^(all|pairs|writers)$"},
-		{name: "fleet/all", pkg: bubble, build: replaying, tests: "^TestFleet$/^all$", args: "-fleets=12"},
-		{name: "fleet/writers", pkg: bubble, build: replaying, tests: "^TestFleet$/^writers$"},
-		// This seed once stopped virtual time. It is no saved plan, because those also run on Go's own runtime, where it may hang.
-		{name: "fleet/slow-log", pkg: bubble, build: replaying, tests: "^TestFleet$/^writers$", args: "-seed=1196014950041"},
+		{name: "fleet/pairs", pkg: bubble, build: replaying, tests: "^TestFleet$/^pairs$", args: "-pairs -meetings"},
 		{name: "plans", pkg: bubble, build: replaying, tests: "^TestFleetScripts$"},
 		{name: "rows", pkg: bubble, build: replaying, args: "-test.skip=^TestFleet(Scripts)?$"},
+		{name: "fleet/profiles", pkg: bubble, build: replaying, tests: "^TestFleet$", args: "-test.skip=^TestFleet$/^(pairs|writers)$"},
+		{name: "fleet/writers", pkg: bubble, build: replaying, tests: "^TestFleet$/^writers$"},
 		{name: "model", pkg: model, args: "-every-seed -schedules=1000"},
+		// This seed once stopped virtual time. It is no saved plan, because those also run on Go's own runtime, where it may hang.
+		{name: "fleet/slow-log", pkg: bubble, build: replaying, tests: "^TestFleet$/^writers$", args: "-seed=1196014950041"},
 	}
+	for i := range steps {
+		steps[i].load, steps[i].limit = simulating, time.Hour
+	}
+	steps = append(steps,
+		endToEnd("processes", "", "-test.parallel=3 -test.skip=^Test(Kernel|Recipe|Share[A-Z]|SitesAreUpgraded|ThiefAtARealStore)"),
+		endToEnd("kernel", "", "", stableKernel).only("TestKernelClient", "TestKernelDeviceAtADoor"),
+		endToEnd("upgrade/sites", "", "", longTests).only("TestSitesAreUpgradedOneAfterTheOther"),
+		endToEnd("upgrade/disks", "", "", longTests).only("TestSitesAreUpgradedWithDisksAndProjects"))
 	for _, pkg := range packages {
 		if pkg != model && pkg != bubble && !withKernels.MatchString(pkg) {
 			steps = append(steps, testsOf("packages", pkg))
 		}
 	}
 	steps = append(steps,
-		endToEnd("processes", "", "-test.parallel=3 -test.skip=^Test(Kernel|Recipe|Share[A-Z]|SitesAreUpgraded|ThiefAtARealStore)"),
-		endToEnd("upgrade", "^TestSitesAreUpgraded", "-test.parallel=3", longTests),
-		endToEnd("kernel", "", "", stableKernel).only("TestKernelClient", "TestKernelDeviceAtADoor"),
 		endToEnd("kernel/multipath", "", "", longTests, stableKernel).only("TestKernelMultipath"),
 		endToEnd("shares", "^TestShareTakeoverOnDebian", "", longTests, stableKernel))
 	for _, store := range []string{"ceph", "minio", "seaweedfs"} {
 		steps = append(steps, step{
-			name: "stores/" + store, pkg: "blockrepl/backup/objstore", command: []string{".ci/stores", store}, reads: []string{".ci/stores"}, alone: true,
+			name: "stores/" + store, pkg: "blockrepl/backup/objstore", command: []string{".ci/stores", store}, reads: []string{".ci/stores"}, load: waiting,
 		}.only("TestStoresKeep", "TestVolumeIsRestoredFromABucket", "TestLongListings", "TestTryFindsNoFault", "TestConcurrentSwaps", "TestBackupsAreReplaced", "TestHeldUploadAppears", "TestReceiptsDate"))
 		drill := endToEnd("thief/"+store, "", "").only("TestThiefAtARealStore")
 		drill.command, drill.reads = []string{".ci/stores", store}, []string{".ci/stores"}
@@ -74,11 +81,17 @@ func gateSteps(packages []string) []step {
 	for _, pkg := range packages {
 		if !withoutRaces.MatchString(pkg) {
 			s := testsOf("race", pkg)
-			s.build, s.args, s.alone = racingInRealTime, "-test.short "+raceSkips, true
+			s.build, s.args = racingInRealTime, "-test.short "+raceSkips
 			if withKernels.MatchString(pkg) {
 				s.args += "|^TestKernel"
 			}
 			steps = append(steps, s)
+		}
+	}
+	// The search runs these beside steps that compute. Here they meet only each other, as in `make test-all`.
+	for i := range steps {
+		if steps[i].load == alone {
+			steps[i].load = waiting
 		}
 	}
 	return steps
@@ -96,13 +109,13 @@ func searchSteps(packages []string) []step {
 		{name: "sites", pkg: standby, tests: "^TestSites(ByName)?$", args: "-sites-seed=$SEED -sites-seeds=20"},
 		{name: "mishaps", pkg: standby, tests: "^TestSitesWithMishaps$", args: "-sites-seed=$SEED -sites-seeds=20"},
 		endToEnd("chaos", "^TestChaos$", "", "BLOCKREPL_CHAOS=2m"),
-		{name: "fuzz", command: []string{"make", "fuzz"}, alone: true},
-		{name: "mutants", command: []string{"make", "mutants", "TESTTIME=55m"}, alone: true, limit: time.Hour},
-		{name: "large", command: strings.Fields("go run ./bench -fleet-timeout 4s -out bin/campaign/search/large -fleet " + servers), env: []string{"GOGC="}, alone: true, cleansUp: true},
-		{name: "repeat/idle", command: strings.Fields(".ci/test quick -short -p 3 -timeout 24m -count=3"), alone: true, cleansUp: true},
-		{name: "repeat/busy", command: strings.Fields(".ci/test quick -short -p 3 -timeout 24m -count=2"), alone: true, cleansUp: true, busy: true},
-		{name: "race/all", pkg: bubble, build: racing, tests: "^TestFleet$/^all$", args: "-seed=$SEED -fleets=2 -shorten=false", alone: true},
-		{name: "race/writers", pkg: bubble, build: racing, tests: "^TestFleet$/^writers$", args: "-seed=$SEED -fleets=10 -shorten=false", alone: true},
+		{name: "fuzz", command: []string{"make", "fuzz"}, load: alone},
+		{name: "mutants", command: []string{"make", "mutants", "TESTTIME=55m"}, load: alone, limit: time.Hour},
+		{name: "large", command: strings.Fields("go run ./bench -fleet-timeout 4s -out bin/campaign/search/large -fleet " + servers), env: []string{"GOGC="}, load: alone, cleansUp: true},
+		{name: "repeat/idle", command: strings.Fields(".ci/test quick -short -p 3 -timeout 24m -count=3"), load: alone, cleansUp: true},
+		{name: "repeat/busy", command: strings.Fields(".ci/test quick -short -p 3 -timeout 24m -count=2"), load: alone, cleansUp: true, busy: true},
+		{name: "race/all", pkg: bubble, build: racing, tests: "^TestFleet$/^all$", args: "-seed=$SEED -fleets=2 -shorten=false", load: alone},
+		{name: "race/writers", pkg: bubble, build: racing, tests: "^TestFleet$/^writers$", args: "-seed=$SEED -fleets=10 -shorten=false", load: alone},
 	}
 	for i := 1; i <= 8; i++ {
 		steps = append(steps,
@@ -138,22 +151,25 @@ func kubeSteps() []step {
 		{name: "kube-e2e", command: []string{".ci/lab", "kube-e2e", "chart", "e2e"}},
 	}
 	for i := range steps {
-		steps[i].alone, steps[i].limit = true, 3*time.Hour
+		steps[i].load, steps[i].limit = alone, 3*time.Hour
 	}
 	return steps
 }
 
 // testsOf returns the step that runs all tests of a package.
 func testsOf(part, pkg string, env ...string) step {
-	s := step{name: part + "/" + pkg, pkg: pkg, env: env, alone: withDeadlines.MatchString(pkg), cleansUp: true}
+	s := step{name: part + "/" + pkg, pkg: pkg, env: env, cleansUp: true}
+	if withDeadlines.MatchString(pkg) {
+		s.load = alone
+	}
 	s.program = pkg == e2e || strings.HasPrefix(pkg, driver)
 	switch {
 	case pkg == "cmd/blockrepl", pkg == "blockrepl/sim/mutants", pkg == ".ci/campaign":
 		s.reads = []string{"."} // they run go or git on the whole source
 	case pkg == provider:
-		s.name, s.program = "terraform", true
+		s.name, s.program, s.load = "terraform", true, waiting
 		s.command, s.reads = []string{".ci/tofu"}, []string{".ci/tofu", provider, "docs/platforms/terraform.md"}
-	case s.alone:
+	case s.load == alone:
 		s.reads = []string{"deploy", "Makefile", path.Join(pkg, "testdata")}
 	}
 	return s

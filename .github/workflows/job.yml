@@ -30,7 +30,7 @@ jobs:
     timeout-minutes: ${{ inputs.minutes }}
     # The tests install Debian's packages, mount file systems and make network namespaces.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -36,7 +37,7 @@ type archiveEndRequest struct {
 
 type archiveEnd struct {
 	Outside  bool   `json:"outside"`            // the server does not have the archive's last record
-	Loss     string `json:"loss,omitempty"`     // the text of an uploader.ErrUnrestorable
+	Loss     string `json:"loss,omitempty"`     // the text of an uploader.ErrUnrestorable or an archive.Fork
 	Auditing bool   `json:"auditing,omitempty"` // the audit has not ended yet
 	// Archive is the server's view after the audit. It is nil if the server does not archive the volume.
 	Archive *client.ArchiveStatus `json:"archive,omitempty"`
@@ -58,10 +59,6 @@ func (s *service) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *
 	roster := v.State().Roster
 	master := cmp.Or(roster.Master(), s.host.Server.ID())
 	current, err := currentBackupRoute.On(v.Name(), v.UUID()).Call(r.Context(), s.host.Server.Relay, master, relay.None{})
-	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-		http.NotFound(w, r) // Answer as a master of release 0.4.0 would, so that the client falls back on another request.
-		return nil
-	}
 	if err != nil {
 		return err
 	}
@@ -74,21 +71,14 @@ func (s *service) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *
 	}
 	current.Verdict = Judge(&current, earlier)
 	if r.URL.Query().Has("check") && current.Archive != nil && current.Archive.LeftOut == "" && !current.Archive.Unused {
-		var audited *client.ArchiveStatus
-		audited, err = s.checkArchiveEnd(r.Context(), v, master, since)
+		audited, err := s.checkArchiveEnd(r.Context(), v, master, since)
+		if err != nil {
+			return err
+		}
 		current.Audited = audited != nil
 		current.Archive = cmp.Or(audited, current.Archive)
 		if current.Verdict.Complete { // an audit says nothing about the objects that were sent after it began
 			current.Verdict = Judge(&current, current.Verdict)
-		}
-	}
-	if r.URL.Query().Has("check") && (current.Verdict.Complete || err != nil) {
-		twin, unknown := s.findTwin(r.Context(), v)
-		if twin != "" { // it outranks err, because it explains an archive that ends with foreign writes
-			return fmt.Errorf("%w: %s", replica.ErrRefused, twin)
-		}
-		if err := cmp.Or(err, unknown); err != nil {
-			return err
 		}
 	}
 	if s.host.Server.Scope(r.Context()).Limited() {
@@ -111,12 +101,10 @@ func earlierVerdict(query url.Values) (v *client.BackupVerdict, err error) {
 	return v, nil
 }
 
-// checkArchiveEnd fails if the archive ends with writes that v does not have, or if no server can find that out. The
-// in-sync slaves stand in for a master that cannot reach the store, because backups go on without that master. It also
-// fails if the store has lost an object, and then asks all of them, because only the sender can replace the object.
+// checkArchiveEnd fails if the archive ends with writes that v does not have, if the store has lost an object, or if the
+// sender cannot find that out. It asks the in-sync servers in turn, and only the sender reads the store.
 //
-// It returns the view of a server whose audit began after since and has passed. That view is nil if the master runs
-// release 0.5.0, and no upgraded slave archives the volume.
+// It returns the view of a server whose audit began after since and has passed.
 func (s *service) checkArchiveEnd(ctx context.Context, v *volume.Volume, master record.ServerID, since time.Time) (*client.ArchiveStatus, error) {
 	servers := []record.ServerID{master}
 	for _, m := range v.State().Roster.InSync {
@@ -127,20 +115,16 @@ func (s *service) checkArchiveEnd(ctx context.Context, v *volume.Volume, master 
 	var loss, failure error
 	for _, id := range servers {
 		end, err := archiveEndRoute.On(v.Name(), v.UUID()).Within(archiveEndWait).Call(ctx, s.host.Server.Relay, id, archiveEndRequest{Waited: time.Since(since)})
-		_, old := errors.AsType[*relay.UnsupportedError](err)
 		switch {
-		case old: // a server of release 0.5.0 has only its memory
 		case err != nil:
 			failure = cmp.Or(failure, fmt.Errorf("%w: server %s cannot read where the archive ends: %s", replica.ErrRefused, id, err.Error()))
 		case end.Outside:
-			return nil, fmt.Errorf("%w: the archive ends with writes that server %s does not have; if the cluster was put back in time, restart its servers", replica.ErrRefused, id)
+			return nil, fmt.Errorf("%w: the archive ends with writes that server %s does not have", replica.ErrRefused, id)
 		case end.Loss != "":
 			loss = cmp.Or(loss, fmt.Errorf("%w: %s", replica.ErrRefused, end.Loss))
 		case loss != nil:
 		case end.Auditing:
 			return nil, fmt.Errorf("%w: %w", replica.ErrRefused, uploader.ErrAuditing)
-		case end.Archive == nil && id == master:
-			failure = fmt.Errorf("%w: server %s does not archive the volume", replica.ErrRefused, id)
 		case end.Archive == nil:
 		case end.Archive.Description != nil && len(end.Archive.Description.Snapshots) > 0:
 			loss = fmt.Errorf("%w: snapshot %s cannot be restored from the archive yet", replica.ErrRefused, end.Archive.Description.Snapshots[0])
@@ -148,7 +132,7 @@ func (s *service) checkArchiveEnd(ctx context.Context, v *volume.Volume, master 
 			return end.Archive, nil
 		}
 	}
-	return nil, cmp.Or(loss, failure)
+	return nil, cmp.Or(loss, failure, fmt.Errorf("%w: no server sends the volume to the archive yet", replica.ErrRefused))
 }
 
 func (s *service) readArchiveEnd(ctx context.Context, q archiveEndRequest) (archiveEnd, error) {
@@ -157,8 +141,9 @@ func (s *service) readArchiveEnd(ctx context.Context, q archiveEndRequest) (arch
 		return archiveEnd{}, err
 	}
 	outside, err := uploader.Of(v).EndsOutside(ctx, time.Now().Add(-max(q.Waited, 0)))
+	_, forked := errors.AsType[*archive.Fork](err)
 	switch {
-	case errors.Is(err, uploader.ErrUnrestorable):
+	case forked, errors.Is(err, uploader.ErrUnrestorable):
 		return archiveEnd{Loss: err.Error()}, nil
 	case errors.Is(err, uploader.ErrAuditing):
 		return archiveEnd{Auditing: true}, nil

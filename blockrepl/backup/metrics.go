@@ -34,7 +34,7 @@ func exportStandby(e operation.Metrics, s *client.StandbyStatus) {
 	if s.Measured {
 		e.Gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind its source's last report in the archive; only the standby's master reports it.")
 		e.Gauge("standby_silent_seconds", s.SilentSeconds, "How long ago the standby's source last reported to the archive. An idle source reports once a minute.")
-		e.Gauge("standby_late", operation.OneIf(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes, lacks its source's name, or a running copy of the source is reported.")
+		e.Gauge("standby_late", operation.OneIf(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes, lacks its source's name, or its source has two branches in the archive.")
 	}
 }
 

@@ -1,12 +1,12 @@
 // Package backup declares the operations on backups, restores and standbys.
 //
-//	routes.go    the declarations; routes_checked.go has those that never answer a failure with 200
+//	routes.go    the declarations
 //	list.go      lists and verifies an archive; scope.go hides what other projects own
 //	current.go   how far a volume's backup has come
 //	restores.go  restores, which package restorejob orchestrates
 //	remove.go    deletes the backups of a volume that is gone
 //	join.go      finds a project's other id in the archives
-//	setting.go   the cluster's archive setting; resource.go serves it with PUT, PATCH and DELETE
+//	setting.go   the cluster's archive setting in the status; resource.go changes it
 //	status.go    backups and standbys in the status; metrics.go has their metrics
 package backup
 
@@ -39,8 +39,8 @@ func Plug(h *operation.Host) operation.Plug {
 	return operation.Plug{
 		Start:        s.start,
 		Ready:        func() { s.restores.Tend() },
-		Routes:       func() []operation.Route { return slices.Concat(s.routes(), resourceRoutes(), checkedRoutes()) },
-		Guards:       map[string]operation.Guard{"volume rename": s.checkRename},
+		Routes:       func() []operation.Route { return slices.Concat(s.routes(), s.settingRoutes()) },
+		Guards:       map[string]operation.Guard{"volume set": s.checkRename},
 		Status:       s.addToStatus,
 		VolumeStatus: s.addStandby,
 		Report:       s.addToReport,
@@ -61,13 +61,12 @@ func (s *service) start() {
 	s.restorer.Serve()
 	currentBackupRoute.Serve(srv.Relay, s.confirmBackup)
 	archiveEndRoute.Serve(srv.Relay, s.readArchiveEnd)
-	twinRoute.Serve(srv.Relay, s.ownTwin)
-	reportedTwinRoute.Serve(srv.Relay, s.readReportedTwin)
 }
 
 func (s *service) checkRename(_ context.Context, v *volume.Volume, in *operation.Input) error {
-	if v == nil {
+	q, ok := in.Body.(*client.VolumeResource)
+	if !ok || q.Name == "" || q.Name == v.Name() {
 		return nil
 	}
-	return s.standby.CheckRename(v, in.Body.(*client.RenameRequest).To)
+	return s.standby.CheckRename(v, q.Name)
 }

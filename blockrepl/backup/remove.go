@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -46,10 +47,10 @@ func (s *service) removeBackup(ctx context.Context, q client.RemoveBackupRequest
 	if e.Seen, err = s.lastSignOfLife(ctx, a, e); err != nil {
 		return r, &archiveError{err}
 	}
-	if err := s.checkGone(ctx, e, cmp.Or(q.Cluster, s.host.Server.Cluster())); err != nil {
+	if err := s.checkGone(ctx, e, cmp.Or(q.Cluster, s.host.Server.Cluster()), q.AcceptLoss); err != nil {
 		return r, err
 	}
-	// A job has no pins while it waits for a server to run it, or while a server of 0.5.0 runs it.
+	// A job has no pins while it waits for a server to run it.
 	if err := s.restores.CheckUnread(ctx, e.Name, e.Volume); err != nil {
 		return r, err
 	}
@@ -58,6 +59,8 @@ func (s *service) removeBackup(ctx context.Context, q client.RemoveBackupRequest
 	} else if err != nil {
 		return r, &archiveError{err}
 	}
+	unaccepted := len(e.Snapshots) > 0 && !q.AcceptLoss
+	q.DryRun = q.DryRun || unaccepted // the refusals that no flag lifts come first
 	u, err := retention.RemoveUnneeded(ctx, a, e.Name, s.host.Server.ID().String(), retention.Keep{Needed: s.restorer.Needs}, q.DryRun)
 	if !q.DryRun {
 		s.host.Server.Uploader().Recount(e.Volume)
@@ -69,16 +72,18 @@ func (s *service) removeBackup(ctx context.Context, q client.RemoveBackupRequest
 		return r, fault.Because(client.CauseInUse, fmt.Errorf("%w: %w", replica.ErrRefused, err))
 	case err != nil:
 		return r, &archiveError{err}
+	case unaccepted:
+		return r, e.SnapshotLoss()
 	}
 	if !q.DryRun {
 		s.host.Log.Info("command done", "command", "backup remove", "volume", e.Name, "uuid", e.Volume.String())
 	}
 	return client.RemoveBackupReport{Volume: e.Name, UUID: e.Volume.String(), Archive: store.String(), Objects: u.Objects, Bytes: u.Bytes,
-		Snapshots: len(e.Snapshots), Done: !q.DryRun}, nil
+		Snapshots: len(e.Snapshots), Done: !q.DryRun, MayExist: s.mayExistElsewhere(e)}, nil
 }
 
 // lastSignOfLife returns when the volume's servers last reached the archive. It also looks at the description and the
-// newest record, because servers of release 0.3.0 store no heartbeat.
+// newest record, because the store may refuse their heartbeats.
 func (s *service) lastSignOfLife(ctx context.Context, a *archive.Archive, e *inventory.Entry) (time.Time, error) {
 	seen, err := inventory.Seen(ctx, a)
 	_, ours := s.host.Server.Directory().Metadata().Volume(e.Volume)
@@ -96,7 +101,7 @@ func (s *service) lastSignOfLife(ctx context.Context, a *archive.Archive, e *inv
 }
 
 // checkGone returns an error unless the archived volume belonged to cluster, and no server may still be sending it.
-func (s *service) checkGone(ctx context.Context, e *inventory.Entry, cluster string) error {
+func (s *service) checkGone(ctx context.Context, e *inventory.Entry, cluster string, acceptLoss bool) error {
 	p := s.host.Server.Lifecycle().Presence(ctx, e.Name, e.Volume)
 	_, ours := s.host.Server.Directory().Metadata().Volume(e.Volume)
 	volumes := s.host.PollStatus(ctx, "").ClusterVolumes
@@ -108,7 +113,8 @@ func (s *service) checkGone(ctx context.Context, e *inventory.Entry, cluster str
 		return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s still exists in another cluster, %s, whose servers reached the archive at %s; remove it there first, or wait until they have been silent for %v minutes",
 			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), retention.SilentFor.Minutes()))
 	case standby >= 0:
-		return fault.Because(client.CauseInUse, fmt.Errorf("%w: the standby %s follows the backups of %s; if nobody needs it, remove it first: blockrepl volume remove %[2]s", replica.ErrRefused, volumes[standby].Name, e.Name))
+		return fault.Because(client.CauseInUse, finding.Errorf("%w: the standby %s follows the backups of %s; if nobody needs it, remove it first: %v",
+			replica.ErrRefused, volumes[standby].Name, e.Name, finding.Run("volume remove", volumes[standby].Name)))
 	case ours && !p.Gone && e.LeftOut():
 	case !p.Gone && len(p.Silent) > 0:
 		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, roster.Names(p.Silent)))
@@ -117,5 +123,16 @@ func (s *service) checkGone(ctx context.Context, e *inventory.Entry, cluster str
 	case e.Cluster != cluster && e.Cluster != "": // a rebuilt manifest may name no cluster
 		return fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: the backups of %s were made by cluster %s; if that cluster no longer has the volume, add --cluster %[3]s", replica.ErrRefused, e.Name, e.Cluster))
 	}
+	if s.mayExistElsewhere(e) && !acceptLoss {
+		return fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: this cluster cannot know whether volume %s still exists, because the archive does not say that it was removed; if its cluster is gone, or needs these backups no more, add --accept-loss",
+			replica.ErrRefused, e.Name))
+	}
 	return nil
+}
+
+// mayExistElsewhere reports whether another cluster may still back the volume up. Its silence proves nothing, because the
+// store may refuse its heartbeats while the volume is idle.
+func (s *service) mayExistElsewhere(e *inventory.Entry) bool {
+	_, ours := s.host.Server.Directory().Metadata().Volume(e.Volume)
+	return !ours && e.Removed.IsZero() && !e.LeftOut()
 }

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strconv"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -17,111 +17,135 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
-// resourceRoutes returns the changes of the archive setting as a resource.
-func resourceRoutes() []operation.Route {
-	change := func(method, summary string, h operation.Handler) operation.Route {
+var (
+	acceptConsequences = operation.Parameter{Name: "accept_consequences", Type: operation.Flag, Summary: "Proceed although the change affects existing backups."}
+	missingOK          = operation.Parameter{Name: "missing_ok", Type: operation.Flag, Summary: "Proceed although the cluster has no setting. A PATCH then creates it."}
+	ifVersion          = operation.Parameter{Name: "version", Type: operation.Number, Summary: "Refuse unless the setting still has this version."}
+)
+
+// settingRoutes returns the changes of the archive setting. A body counts as secret, because a refused request may have
+// a secret in the place of a path.
+func (s *service) settingRoutes() []operation.Route {
+	change := func(method, summary string, h operation.Handler, more ...operation.Parameter) operation.Route {
 		return operation.Route{
 			Name:    "archive setting",
-			Pattern: method + " " + client.ArchiveSettingPath, Action: access.ManageArchive, Changes: true, Adapter: true, Secret: h.Request != nil,
+			Pattern: method + " " + client.ArchiveSettingPath, Action: access.ManageArchive, Changes: true, Secret: h.Request != nil,
 			Summary: summary,
-			Query: []operation.Parameter{operation.DryRun,
-				{Name: "no_majority", Type: operation.Flag, Summary: "Proceed without a majority of the servers."},
-				{Name: "accept_consequences", Type: operation.Flag, Summary: "Proceed although the change affects existing backups."}},
+			Query:   append(more, operation.DryRun, operation.NoMajority, operation.AcceptLoss, acceptConsequences),
 			Handler: h,
 		}
 	}
 	return []operation.Route{
-		change("PUT", "Create or replace the cluster's archive setting, after the servers have tried it.", operation.Resource(putSetting)),
-		change("PATCH", "Change keys of the cluster's archive setting, after the servers have tried them.", operation.Resource(patchSetting)),
-		change("DELETE", "Remove the cluster's archive setting, which stops the backups.", operation.Resource(deleteSetting)),
+		change("PUT", "Create or replace the cluster's archive setting, after the servers have tried it.", operation.Here("backup archive set", s.putSetting)),
+		change("PATCH", "Change keys of the cluster's archive setting, after the servers have tried them.", operation.Here("backup archive set", s.patchSetting), missingOK),
+		change("DELETE", "Remove the cluster's archive setting, which stops the backups.", operation.Here("backup archive clear", s.deleteSetting), missingOK, ifVersion),
 	}
 }
 
-var errNoSetting = fmt.Errorf("%w: the cluster has no archive setting", server.ErrNotFound)
-
-func putSetting(ctx context.Context, in *operation.Input, q client.ArchiveSpec) (was client.ArchiveSetting, err error) {
-	if q.Values["url"] == "" {
-		return was, fmt.Errorf("%w: values lacks the key url, such as s3://bucket/prefix", server.ErrBadRequest)
-	}
-	was = in.Host.Server.ArchiveSetting().Show(ctx)
-	if was.Incomplete != "" && !in.Flag("no_majority") {
+// presentSetting returns the setting, unless this server may have missed a change.
+func (s *service) presentSetting(ctx context.Context) (client.ArchiveSetting, error) {
+	was := s.host.Server.ArchiveSetting().Show(ctx)
+	if was.Incomplete != "" && !operation.InputOf(ctx).Has(operation.NoMajority) {
 		return was, operation.Unavailable(errors.New(was.Incomplete))
 	}
-	q.Values = replacing(was.Values, q.Values)
-	return writeSetting(ctx, in, was, q)
+	return was, nil
 }
 
-// replacing returns the changes that turn the present values into the wanted ones. It resets no key that has its
-// default already, because an older server may not know that key.
+func (s *service) putSetting(ctx context.Context, q client.ArchiveSpec) (r client.ArchiveSettingReport, err error) {
+	if q.Values["url"] == "" {
+		return r, fmt.Errorf("%w: values lacks the key url, such as s3://bucket/prefix", server.ErrBadRequest)
+	}
+	was, err := s.presentSetting(ctx)
+	if err != nil {
+		return r, err
+	}
+	q.Values = replacing(was.Values, q.Values)
+	return s.writeSetting(ctx, was, q)
+}
+
+// replacing returns the changes that turn the present values into the wanted ones.
 func replacing(present, wanted map[string]string) map[string]string {
-	defaults := new(uploader.DefaultSettings()).Values()
 	changes := map[string]string{}
-	for key, value := range present {
-		if value != defaults[key] {
-			changes[key] = ""
-		}
+	for key := range present {
+		changes[key] = ""
 	}
 	maps.Copy(changes, wanted)
 	return changes
 }
 
-func patchSetting(ctx context.Context, in *operation.Input, q client.ArchiveSpec) (client.ArchiveSetting, error) {
-	was, err := existingSetting(ctx, in)
+func (s *service) patchSetting(ctx context.Context, q client.ArchiveSpec) (client.ArchiveSettingReport, error) {
+	was, err := s.existingSetting(ctx)
 	if err != nil {
-		return was, err
+		return client.ArchiveSettingReport{}, err
 	}
-	return writeSetting(ctx, in, was, q)
+	return s.writeSetting(ctx, was, q)
 }
 
-func deleteSetting(ctx context.Context, in *operation.Input, _ operation.None) (client.SetArchiveReport, error) {
-	was, err := existingSetting(ctx, in)
-	if err != nil {
-		return client.SetArchiveReport{}, err
+func (s *service) deleteSetting(ctx context.Context, _ operation.None) (r client.SetArchiveReport, err error) {
+	q := client.SetArchiveRequest{Clear: true}
+	if in := operation.InputOf(ctx); in.Has(ifVersion) {
+		version, err := strconv.ParseUint(in.Query.Get(ifVersion.Name), 10, 64)
+		if err != nil {
+			return r, fmt.Errorf("%w: version: %w", server.ErrBadRequest, err)
+		}
+		q.IfVersion = &version
 	}
-	return changeSetting(ctx, in, client.SetArchiveRequest{Clear: true, IfVersion: &was.Version})
+	if _, err := s.existingSetting(ctx); err != nil {
+		return r, err
+	}
+	return s.changeSetting(ctx, q)
 }
 
-func existingSetting(ctx context.Context, in *operation.Input) (client.ArchiveSetting, error) {
-	was := in.Host.Server.ArchiveSetting().Show(ctx)
+// existingSetting is like presentSetting, but fails if there is none. With missingOK it does not look.
+func (s *service) existingSetting(ctx context.Context) (was client.ArchiveSetting, err error) {
+	if operation.InputOf(ctx).Has(missingOK) {
+		return was, nil
+	}
+	was, err = s.presentSetting(ctx)
 	switch {
-	case was.Incomplete != "" && (len(was.Values) == 0 || !in.Flag("no_majority")):
+	case err != nil || len(was.Values) > 0:
+		return was, err
+	case was.Incomplete != "":
 		return was, operation.Unavailable(errors.New(was.Incomplete))
-	case len(was.Values) == 0:
-		return was, errNoSetting
 	}
-	return was, nil
+	return was, fmt.Errorf("%w: the cluster has no archive setting", server.ErrNotFound)
 }
 
-// writeSetting applies q to the setting was, and returns what the setting then is, or would be.
-func writeSetting(ctx context.Context, in *operation.Input, was client.ArchiveSetting, q client.ArchiveSpec) (client.ArchiveSetting, error) {
-	version := cmp.Or(q.Version, &was.Version)
-	if *version == was.Version { // GET shows the defaults too, and an older server may not know their keys
+// writeSetting applies q to the setting was, which may be zero, and returns what the setting then is, or would be.
+func (s *service) writeSetting(ctx context.Context, was client.ArchiveSetting, q client.ArchiveSpec) (r client.ArchiveSettingReport, err error) {
+	if len(was.Values) > 0 { // a GET shows the defaults too, which must not become explicit values
+		q.Version = cmp.Or(q.Version, &was.Version)
 		maps.DeleteFunc(q.Values, func(key, value string) bool { return value != "" && value == was.Values[key] })
 	}
-	r, err := changeSetting(ctx, in, client.SetArchiveRequest{Values: q.Values, IfVersion: version})
-	if err != nil || !r.Done {
-		was.Values = r.Values
-		return was, err
+	r.Change, err = s.changeSetting(ctx, client.SetArchiveRequest{Values: q.Values, IfVersion: q.Version})
+	r.ArchiveSetting = was
+	r.Version, r.Values = r.Change.PreviousVersion, r.Change.Values
+	if r.Change.Done {
+		r.ArchiveSetting = s.host.Server.ArchiveSetting().Show(ctx)
 	}
-	return in.Host.Server.ArchiveSetting().Show(ctx), nil
+	return r, err
 }
 
-var settingOp = operation.RefTo[client.SetArchiveRequest, client.SetArchiveReport]("archive setting")
-
-// changeSetting calls the operation, unless the change has consequences that the sender has not accepted.
-func changeSetting(ctx context.Context, in *operation.Input, q client.SetArchiveRequest) (client.SetArchiveReport, error) {
-	q.NoMajority = in.Flag("no_majority")
-	if !in.Flag("accept_consequences") {
+// changeSetting makes a change, unless it has consequences that the sender has not accepted.
+func (s *service) changeSetting(ctx context.Context, q client.SetArchiveRequest) (client.SetArchiveReport, error) {
+	in := operation.InputOf(ctx)
+	q.NoMajority, q.AcceptLoss = in.Has(operation.NoMajority), in.Has(operation.AcceptLoss)
+	if !in.Has(acceptConsequences) {
 		q.DryRun = true
-		plan, err := operation.Call(ctx, in.Host, settingOp, in.At(), q)
+		plan, err := s.host.Server.ArchiveSetting().Change(ctx, q)
 		if err == nil && len(plan.Consequences) > 0 {
 			err = fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: this change affects existing backups, so it needs accept_consequences: %s",
 				replica.ErrRefused, strings.Join(plan.Consequences, "; ")))
 		}
-		if err != nil || in.Flag("dry_run") {
+		if err != nil || in.DryRun {
 			return plan, err
 		}
+		q.IfVersion = &plan.PreviousVersion
 	}
-	q.DryRun = in.Flag("dry_run")
-	return operation.Call(ctx, in.Host, settingOp, in.At(), q)
+	q.DryRun = in.DryRun
+	r, err := s.host.Server.ArchiveSetting().Change(ctx, q)
+	if err == nil && r.Archive != "" {
+		in.AuditArguments["archive"] = r.Archive // unlike the request's URL, this address has no secrets
+	}
+	return r, err
 }

@@ -118,11 +118,11 @@ func (s *service) routes() []operation.Route {
 		Needs:   operation.InBody(func(q *client.CancelRestoreJobsRequest, n *operation.Needs) { n.Right(access.Override, q.NoMajority) }),
 	}, {
 		Name:    "backup drill",
-		Pattern: "POST /v1/volumes/{name}/drill", Action: access.Restore, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
-		Summary: "Restore the volume's backup into a temporary volume, and check it.", ReplacedBy: drillsPattern,
+		Pattern: "POST /v1/volumes/{name}/drills", Action: access.Restore, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
+		Summary: "Restore the volume's backup into a temporary volume, and fail unless it passes the check.",
 		Handler: operation.OnVolume(s.drill),
 		Needs: operation.InBody(func(q *client.DrillRequest, n *operation.Needs) {
-			n.Right(access.Override, q.Force, q.IgnoreSpace, q.NoMajority)
+			n.Right(access.Override, q.IgnoreSpace, q.NoMajority)
 		}),
 	}, {
 		Name:    "backup remove",
@@ -137,16 +137,9 @@ func (s *service) routes() []operation.Route {
 			return s.host.Server.ArchiveSetting().Show(ctx), nil
 		}),
 	}, {
-		// The body counts as secret, because a refused request may have a secret in the place of a path.
-		Name:    "archive setting",
-		Pattern: "POST " + client.ArchiveSettingPath, Action: access.ManageArchive, Changes: true, Secret: true,
-		ReplacedBy: "PATCH " + client.ArchiveSettingPath,
-		Summary:    "Change or clear the cluster's archive setting, after the servers have tried it.",
-		Handler:    operation.Here("backup archive set", s.setArchive),
-	}, {
 		Name:    "backup follow",
 		Pattern: "POST " + client.FollowPath, Action: access.ManageArchive, Changes: true,
-		Summary: "Keep standbys of the volumes in an archive, or stop that.", ReplacedBy: followsPattern,
+		Summary: "Keep standbys of the volumes in an archive, or stop that. Fail if any volume fails.",
 		Handler: operation.Here("backup follow", s.standby.Follow),
 	}, {
 		Name:    "project join",
@@ -161,7 +154,7 @@ func (s *service) routes() []operation.Route {
 		// An activation is for admins, because it may create and rename the standbys of every project.
 		Name: "backup activate", Events: []client.EventKind{client.EventActivated},
 		Pattern: "POST " + client.ActivatePath, Action: access.ManageArchive, Changes: true,
-		Summary: "Make standbys writable.", ReplacedBy: activationsPattern,
+		Summary: "Make standbys writable. Fail if any volume fails.",
 		Handler: operation.Here("backup activate", s.standby.Activate),
 		Needs: operation.InBody(func(q *client.ActivateRequest, n *operation.Needs) {
 			for _, name := range q.Volumes {

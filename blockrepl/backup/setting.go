@@ -1,34 +1,23 @@
 package backup
 
 import (
-	"cmp"
-	"context"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
 
 // Comes from: the routes of the cluster's archive setting, the status and the metrics. Does: passes them on. Goes to:
 // package destination.
 
-func (s *service) setArchive(ctx context.Context, q client.SetArchiveRequest) (client.SetArchiveReport, error) {
-	report, err := s.host.Server.ArchiveSetting().Change(ctx, q)
-	if err == nil && report.Archive != "" {
-		operation.InputOf(ctx).AuditArguments["archive"] = report.Archive // unlike the request's URL, this address has no secrets
-	}
-	return report, err
-}
-
 // addArchiveNotes describes the reporting servers that do not back up as the others do.
 func (s *service) addArchiveNotes(st *client.ClusterStatus, reports []overview.Report) {
 	var uses []client.ArchiveUse
 	for i := range reports {
-		of := &reports[i].Server
-		old := &client.ArchiveUse{Server: of.Server, Door: of.Door, Source: client.ArchiveOfOldServer}
-		uses = append(uses, *cmp.Or(reports[i].Archive, old))
+		if use := reports[i].Archive; use != nil {
+			uses = append(uses, *use)
+		}
 	}
 	st.ArchiveNotes = destination.Notes(s.host.Server.ArchiveSetting().Stored(), uses)
 }

@@ -9,14 +9,14 @@ import (
 
 // Comes from: the hooks of the plug. Does: adds the archive and the standbys to the status and the list of volumes.
 
-// addStandby adds the standby's state and problems to a volume's status st, and to away, the explanation that is worded
-// for other servers.
-func (s *service) addStandby(v *volume.Volume, st *client.VolumeStatus, away *overview.Words) {
+// addStandby adds the standby's state to a volume's status, and returns its findings.
+func (s *service) addStandby(v *volume.Volume, st *client.VolumeStatus) (list []client.Finding) {
 	status, why, next := s.standby.Status(v)
 	st.Standby = status
 	for _, text := range why {
-		overview.AddFindings(st, away, finding.New(finding.KindOfStandby(status), text, next))
+		list = append(list, finding.New(finding.KindOfStandby(status), text, next))
 	}
+	return list
 }
 
 func (s *service) addToStatus(st *client.Status) {

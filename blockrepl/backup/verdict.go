@@ -5,9 +5,11 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
-// Comes from: current.go, and `backup wait` at an older server. Does: decides whether a wait for a backup is over.
+// Comes from: current.go. Does: decides whether a wait for a backup is over.
 
 // Judge returns the verdict on current. The goal is that of earlier, or the newest write if earlier is nil.
 func Judge(current *client.CurrentBackup, earlier *client.BackupVerdict) *client.BackupVerdict {
@@ -20,7 +22,7 @@ func Judge(current *client.CurrentBackup, earlier *client.BackupVerdict) *client
 		v.Obstacle = fmt.Sprintf("server %s does not send the volume to an archive", current.Server)
 		return v
 	}
-	if a.LeftOut == "" && !a.Twin && a.HasAll(v.Number) {
+	if a.LeftOut == "" && !a.Forked && a.HasAll(v.Number) {
 		// The proof of a state after UnprovenAt suffices, because a busy volume with frequent bases may get its next
 		// base before each comparison ends.
 		proven := cmp.Or(a.Proof, new(client.Proof)).Number
@@ -34,8 +36,8 @@ func Judge(current *client.CurrentBackup, earlier *client.BackupVerdict) *client
 }
 
 func obstacleOf(a *client.ArchiveStatus) string {
-	obstacle := cmp.Or(a.Failure, a.Proof.Trouble("the backup"))
-	why := cmp.Or(cmp.Or(a.Proof, new(client.Proof)).Failure, "see `blockrepl jobs`")
+	obstacle := cmp.Or(a.Failure, wording.ProofTrouble(a.Proof, "the backup"))
+	why := cmp.Or(cmp.Or(a.Proof, new(client.Proof)).Failure, "see `"+finding.Run("jobs").Text+"`")
 	switch {
 	case obstacle != "":
 	case a.Unproven:

@@ -41,6 +41,5 @@ type JoinProjectReport struct {
 // JoinProject gives a project the id that another cluster has for the same project, and so the backups and the audit
 // entries with that id.
 func (c *Client) JoinProject(ctx context.Context, name string, q JoinProjectRequest) (JoinProjectReport, error) {
-	r, err := post[JoinProjectReport](ctx, c, projectPath(name)+"/join", q)
-	return r, explainNoRoute(err, "cannot join projects")
+	return post[JoinProjectReport](ctx, c, projectPath(name)+"/join", q)
 }

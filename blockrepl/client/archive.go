@@ -1,10 +1,7 @@
 package client
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"net/url"
 	"time"
 )
@@ -48,8 +45,7 @@ type ArchiveStatus struct {
 	Gap  string `json:"gap"`
 	// LeftOut says why the volume is not backed up, or is "". If it is set, the only other meaningful field is Archive.
 	LeftOut string `json:"left_out,omitempty"`
-	// Description says whether the volume's metadata in the archive is current. It is nil if the server runs release
-	// 0.3.0.
+	// Description says whether the volume's metadata in the archive is current. It may be nil.
 	Description *DescriptionStatus `json:"description,omitempty"`
 	// ExpiredBases counts the full backups that are older than the setting keep requires, and are still in the archive.
 	ExpiredBases int `json:"expired_bases,omitempty"`
@@ -62,8 +58,8 @@ type ArchiveStatus struct {
 	// Tampering says what this server has found replaced or forged in the volume's backups, or is "". It stays for a week,
 	// or until the server restarts or the archive's setting changes.
 	Tampering string `json:"tampering,omitempty"`
-	// Twin is set while a running copy of this server uses the same archive, so that a restore may give the wrong state.
-	Twin bool `json:"twin,omitempty"`
+	// Forked is set while the archive has several branches of the volume, and Failure lists them.
+	Forked bool `json:"forked,omitempty"`
 	// Lock is nil unless the archive has the setting lock, and this server extends the lock of the volume's backups.
 	Lock *ArchiveLock `json:"lock,omitempty"`
 	// Proof says when the backup was last proven equal to the volume. It is nil before the first base (full backup).
@@ -220,8 +216,7 @@ func (c *Client) Archives(ctx context.Context, at ArchivePlace, volume string) (
 	if volume != "" {
 		q.Set("volume", volume)
 	}
-	list, err := get[ArchiveList](ctx, c, "/v1/archive?"+q.Encode())
-	return list, cmp.Or(err, at.checkAsOf(list.AsOf))
+	return get[ArchiveList](ctx, c, "/v1/archive?"+q.Encode())
 }
 
 // ArchiveCheck is the answer to GET /v1/archive/verify.
@@ -245,8 +240,7 @@ func (c *Client) VerifyArchive(ctx context.Context, at ArchivePlace, volume stri
 	if data {
 		q.Set("data", "")
 	}
-	check, err := get[ArchiveCheck](ctx, c, "/v1/archive/verify?"+q.Encode())
-	return check, cmp.Or(err, at.checkAsOf(check.AsOf))
+	return get[ArchiveCheck](ctx, c, "/v1/archive/verify?"+q.Encode())
 }
 
 // FromArchiveRequest is the body of POST /v1/volumes/{name}/from-archive, which restores into an unused
@@ -258,17 +252,16 @@ type FromArchiveRequest struct {
 	// as -15m. Empty selects the newest state.
 	To     string `json:"to,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
-	// AcceptLoss restores a volume even if its archived description is damaged; the volume's options are then lost.
-	// Servers of release 0.3.0 reject this field.
+	// AcceptLoss restores a volume even if its archived description is damaged; the volume's options are then lost. It
+	// also allows a backup that was found wrong.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// IgnoreSpace restores the volume even if a server lacks the space for its estimated data. CheckSpace asks for
-	// that check, and FromArchive sets it unless IgnoreSpace is set. A request with neither field is checked only if its
-	// sender may not override checks, because a program of release 0.5.0 sends neither, even with --ignore-space.
+	// IgnoreSpace restores the volume even if a server lacks the space for its estimated data. FromArchive sets
+	// CheckSpace to its opposite, because a server of 0.6.0 checks an admin's restore only on request.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	CheckSpace  bool `json:"check_space,omitempty"`
-	// WithSnapshots also restores the named snapshots up to the requested state, with their times and holds. The target's
-	// name must end in PartialSuffix, and the target grows as necessary. AcceptLoss then leaves out the snapshots that the
-	// archive cannot supply. Servers of release 0.5.0 reject this field.
+	// WithSnapshots also restores the named snapshots up to the requested state, with their times and holds. The
+	// target's name must end in PartialSuffix, and the target grows as necessary. AcceptLoss then leaves out the
+	// snapshots that the archive cannot supply.
 	WithSnapshots bool `json:"with_snapshots,omitempty"`
 	// As describes the final volume when the restore goes into a temporary volume, whose name ends in PartialSuffix. It
 	// may be set only if the plan has FromArchiveReport.Direct. If they can, the servers then write their images
@@ -316,8 +309,6 @@ type FromArchiveReport struct {
 	Baseless string `json:"baseless,omitempty"`
 	// Remarks name other volumes that the request may have meant, such as the other side of an activation.
 	Remarks []string `json:"remarks,omitempty"`
-	// Warnings name the snapshots of other volumes that a server may delete to make space for the restore.
-	Warnings []string `json:"warnings,omitempty"`
 	// WithSnapshots is set if the request has that field. Snapshots then lists only those that stay in the archive.
 	WithSnapshots *RestoredSnapshots `json:"with_snapshots,omitempty"`
 	Done          bool               `json:"done"` // the volume was restored; false after a dry run
@@ -340,43 +331,24 @@ type FromArchiveReport struct {
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
 func (c *Client) PlanRestore(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
-	r, err := command[FromArchiveReport](ctx, c, volume, "plan-restore", q)
-	return r, explainNoSnapshots(err)
+	return command[FromArchiveReport](ctx, c, volume, "plan-restore", q)
 }
 
 // FromArchive restores an archived volume into an existing volume that no client has written to.
 func (c *Client) FromArchive(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
-	return q.Send(func(q FromArchiveRequest) (FromArchiveReport, error) {
-		return command[FromArchiveReport](ctx, c, volume, "from-archive", q)
-	})
-}
-
-// Send sets CheckSpace, and calls send. It repeats the call without the fields about space if the server runs release
-// 0.5.0, which makes no such check. Only callers that do not use a Client need it.
-func (q FromArchiveRequest) Send(send func(FromArchiveRequest) (FromArchiveReport, error)) (FromArchiveReport, error) {
 	q.CheckSpace = !q.IgnoreSpace
-	r, err := send(q)
-	if rejectsField(err, "check_space") || rejectsField(err, "ignore_space") || predates(err, lacksOverrides) {
-		q.CheckSpace, q.IgnoreSpace = false, false
-		r, err = send(q)
-	}
-	return r, explainNoSnapshots(err)
+	return command[FromArchiveReport](ctx, c, volume, "from-archive", q)
 }
 
-// DrillRequest is the body of POST /v1/volumes/{name}/drill.
+// DrillRequest is the body of POST /v1/volumes/{name}/drills.
 type DrillRequest struct {
-	// Force creates the drill's scratch volume even if a file system lacks space for its full size, or no majority of
-	// servers answers.
-	Force bool `json:"force,omitempty"`
-	// IgnoreSpace skips only the check for space, and NoMajority only the check for a majority; Force skips both.
-	// Servers of release 0.3.0 reject these fields.
+	// IgnoreSpace skips the check for space, and NoMajority the check for a majority of the servers.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"`
 	// AsOf, if set, restores the newest state that the bucket had at that time. The volume has changed since, so the
 	// drill checks the backup's checksums, but compares nothing.
 	AsOf time.Time `json:"as_of,omitzero"`
-	// DryRun checks the restore and the creation of the scratch volume, and changes nothing. If the volume's master is
-	// older than 0.6.0, Client.Drill returns errors.ErrUnsupported.
+	// DryRun checks the restore and the creation of the scratch volume, and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
@@ -405,11 +377,7 @@ type DrillReport struct {
 // Drill restores a volume's current state from its archive into a scratch volume, compares the two, and deletes
 // the scratch volume. The server cleans up even if ctx ends first.
 func (c *Client) Drill(ctx context.Context, volume string, q DrillRequest) (DrillReport, error) {
-	r, err := command[DrillReport](ctx, c, volume, "drill", q)
-	if predates(err, lacksDryRun) {
-		err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
-	}
-	return r, err
+	return Reported(command[DrillReport](ctx, c, volume, "drills", q))
 }
 
 // DrillName returns the name of the scratch volume and the snapshot for a drill of the volume with this UUID.

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -20,7 +19,7 @@ type CurrentBackup struct {
 	Archive *ArchiveStatus `json:"archive,omitempty"`
 	// Audited is set if a server has checked the store, as CheckedBackup asks. Archive is then that server's view.
 	Audited bool `json:"audited,omitempty"`
-	// Verdict says whether a wait for the backup is over. Servers before release 0.6.0 give none.
+	// Verdict says whether a wait for the backup is over.
 	Verdict *BackupVerdict `json:"verdict,omitempty"`
 }
 
@@ -44,8 +43,7 @@ func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBacku
 
 // CheckedBackup is like CurrentBackup, but also has a server audit the backup, unless such an audit has begun after
 // since. It fails if the store does not answer or has lost an object, or if the volume has forgotten the archive's last
-// writes. It also fails while a long audit runs; call it again with the same since. Servers before release 0.6.0 omit
-// the check, and leave Audited false.
+// writes. It also fails while a long audit runs; call it again with the same since.
 func (c *Client) CheckedBackup(ctx context.Context, volume string, since time.Time) (CurrentBackup, error) {
 	return c.PollBackup(ctx, volume, nil, &since)
 }
@@ -61,43 +59,7 @@ func (c *Client) PollBackup(ctx context.Context, volume string, earlier *BackupV
 		query = append(query, fmt.Sprintf("number=%d&unproven_at=%d", earlier.Number, earlier.UnprovenAt))
 	}
 	route := strings.TrimSuffix("current-backup?"+strings.Join(query, "&"), "?")
-	current, err := get[CurrentBackup](ctx, c, volumePath(volume, route))
-	if lacksRoute(err) {
-		return c.currentBackupOfOlderServer(ctx, volume)
-	}
-	return current, err
-}
-
-// currentBackupOfOlderServer emulates CurrentBackup for a master of release 0.4.0, which lacks the route. It asks for a
-// dry run of a snapshot, because the master then has its peers confirm that it is still the master. The status that the
-// master reports afterwards is therefore current.
-func (c *Client) currentBackupOfOlderServer(ctx context.Context, volume string) (CurrentBackup, error) {
-	list, err := c.VolumesOf(ctx, cmp.Or(c.UUID, volume))
-	if err != nil {
-		return CurrentBackup{}, err
-	}
-	for _, line := range list.Volumes {
-		if line.UUID != c.UUID && (c.UUID != "" || line.Name != volume) || line.Master == "" {
-			continue
-		}
-		master := c.ByID(line.UUID)
-		master.Server = line.Master
-		_, unconfirmed := master.Bookmark(ctx, line.Name, BookmarkRequest{Name: "confirm-" + line.UUID, DryRun: true})
-		status, err := master.LocalStatusOf(ctx, line.Name)
-		if err != nil {
-			return CurrentBackup{}, err
-		}
-		v := status.Volume(line.Name)
-		if v == nil || v.Master != status.Server {
-			continue
-		}
-		// Ignore the refusal if the volume has no backups, since a standby may refuse snapshots.
-		if leftOut := v.Archive != nil && v.Archive.LeftOut != ""; unconfirmed != nil && !leftOut {
-			return CurrentBackup{}, unconfirmed
-		}
-		return CurrentBackup{Server: status.Server, UUID: line.UUID, Number: v.Last, Archive: v.Archive}, nil
-	}
-	return CurrentBackup{}, &CommandError{Code: CodeRefused, Text: fmt.Sprintf("the server does not know the master of %s", volume)}
+	return get[CurrentBackup](ctx, c, volumePath(volume, route))
 }
 
 // PendingRemovals is the answer to GET /v1/archive/pending-removals.
@@ -113,12 +75,7 @@ type PendingRemovals struct {
 	SettingsDenied string `json:"settings_denied,omitempty"`
 }
 
-// PendingRemovals returns the removals of volumes that the server has yet to note in its archive. A server of release
-// 0.5.0 reports none.
+// PendingRemovals returns the removals of volumes that the server has yet to note in its archive.
 func (c *Client) PendingRemovals(ctx context.Context) (PendingRemovals, error) {
-	pending, err := get[PendingRemovals](ctx, c, "/v1/archive/pending-removals")
-	if lacksRoute(err) {
-		return PendingRemovals{}, nil
-	}
-	return pending, err
+	return get[PendingRemovals](ctx, c, "/v1/archive/pending-removals")
 }

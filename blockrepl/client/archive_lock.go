@@ -38,11 +38,3 @@ func ParseAsOf(text string, now time.Time) (time.Time, error) {
 	}
 	return moment.Time.UTC(), nil
 }
-
-// checkAsOf returns an error if a server has ignored AsOf, as release 0.4.0 does. answered is the time in its answer.
-func (p ArchivePlace) checkAsOf(answered time.Time) error {
-	if !p.AsOf.IsZero() && answered.IsZero() {
-		return errors.New("the server's release cannot read an archive as of an earlier time; ask a server of 0.5.0 or later")
-	}
-	return nil
-}

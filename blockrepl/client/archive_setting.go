@@ -1,9 +1,13 @@
 package client
 
-import "context"
+import (
+	"context"
+	"net/http"
+	"strconv"
+)
 
 // ArchiveSettingPath is the URL path at which any server shows and changes the cluster's archive setting, for admins
-// only. Servers of release 0.4.0 lack it.
+// only.
 const ArchiveSettingPath = "/v1/archive/setting"
 
 // ArchiveSetting is the cluster's archive setting, and what each server makes of it. It holds no secrets, only the
@@ -27,7 +31,6 @@ const (
 	ArchiveFromCluster ArchiveSource = "cluster" // the cluster's setting
 	ArchiveFromFile    ArchiveSource = "file"    // the table [archive] in the server's configuration, which wins
 	ArchiveFromNowhere ArchiveSource = "none"    // the server knows of neither
-	ArchiveOfOldServer ArchiveSource = "old"     // the server runs release 0.4.0, which knows only its own table
 	ArchiveUnknown     ArchiveSource = "unknown" // the server does not answer
 )
 
@@ -55,8 +58,8 @@ type ArchiveNote struct {
 	Next    string   `json:"next"`    // advice for the operator, or ""
 	// Serious is set if the cluster has an archive setting, and backups by these servers may not reach that archive.
 	Serious bool `json:"serious,omitempty"`
-	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
-	Advice *Advice `json:"advice,omitempty"`
+	// Advice is Next with its operations.
+	Advice Advice `json:"advice,omitzero"`
 }
 
 // SetArchiveRequest changes or clears the cluster's archive setting.
@@ -69,6 +72,9 @@ type SetArchiveRequest struct {
 	IfVersion  *uint64 `json:"if_version,omitempty"`
 	NoMajority bool    `json:"no_majority,omitempty"` // proceed without a majority of the servers
 	DryRun     bool    `json:"dry_run,omitempty"`     // the servers try the setting, and nothing changes
+	// AcceptConsequences and AcceptLoss are as in ArchiveFlags.
+	AcceptConsequences bool `json:"accept_consequences,omitempty"`
+	AcceptLoss         bool `json:"accept_loss,omitempty"`
 }
 
 // SetArchiveReport describes a change of the cluster's archive setting that was made, or would be.
@@ -86,17 +92,27 @@ type SetArchiveReport struct {
 	Done         bool     `json:"done"`               // false in a dry run
 }
 
-const lacksArchiveSetting = "has no archive setting for the cluster"
+// ArchiveSettingReport is the answer to a PUT or a PATCH of the archive setting.
+type ArchiveSettingReport struct {
+	ArchiveSetting
+	Change SetArchiveReport `json:"change"` // what the request has changed, or would
+}
 
 // ArchiveSetting returns the cluster's archive setting, and which archive each server uses.
 func (c *Client) ArchiveSetting(ctx context.Context) (ArchiveSetting, error) {
-	s, err := get[ArchiveSetting](ctx, c, ArchiveSettingPath)
-	return s, explainNoRoute(err, lacksArchiveSetting)
+	return get[ArchiveSetting](ctx, c, ArchiveSettingPath)
 }
 
 // SetArchive changes the cluster's archive setting. Every server that answers tries the new setting first, and a
 // failure changes nothing.
 func (c *Client) SetArchive(ctx context.Context, q SetArchiveRequest) (SetArchiveReport, error) {
-	r, err := post[SetArchiveReport](ctx, c, ArchiveSettingPath, q)
-	return r, explainNoRoute(err, lacksArchiveSetting)
+	path := ArchiveFlags{AcceptConsequences: q.AcceptConsequences, AcceptLoss: q.AcceptLoss, NoMajority: q.NoMajority, DryRun: q.DryRun}.path() + "&missing_ok"
+	if !q.Clear {
+		r, err := send[ArchiveSettingReport](ctx, c, http.MethodPatch, path, ArchiveSpec{Values: q.Values, Version: q.IfVersion})
+		return r.Change, err
+	}
+	if q.IfVersion != nil {
+		path += "&version=" + strconv.FormatUint(*q.IfVersion, 10)
+	}
+	return send[SetArchiveReport](ctx, c, http.MethodDelete, path, nil)
 }

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -82,25 +80,6 @@ func (a Actor) String() string {
 	return text
 }
 
-// Where returns the server that received the command, as CLUSTER/SERVER for that of another cluster.
-func (e AuditEntry) Where() string { return strings.TrimPrefix(e.Cluster+"/"+e.Server, "/") }
-
-// Summary returns the command, its volumes and its arguments in one line.
-func (e *AuditEntry) Summary() string {
-	words := []string{e.Command}
-	for _, v := range e.Volumes {
-		words = append(words, cmp.Or(v.Name, v.UUID))
-	}
-	for _, name := range slices.Sorted(maps.Keys(e.Args)) {
-		value := e.Args[name]
-		if value == "" || strings.Contains(value, " ") {
-			value = strconv.Quote(value)
-		}
-		words = append(words, name+"="+value)
-	}
-	return strings.Join(words, " ")
-}
-
 // AuditTrail is one page of the audit trail.
 type AuditTrail struct {
 	// Entries is in the order in which the server has stored them, which is not quite the order of their times. The
@@ -174,11 +153,7 @@ func ParseAuditQuery(v url.Values) (q AuditQuery, err error) {
 
 // Audit returns one page of the cluster's audit trail.
 func (c *Client) Audit(ctx context.Context, q AuditQuery) (AuditTrail, error) {
-	trail, err := get[AuditTrail](ctx, c, AuditPath+"?"+q.Values().Encode())
-	if lacksRoute(err) {
-		err = &CommandError{Text: "the server runs an older version, which keeps no audit trail", Next: "upgrade it, or ask another", Code: CodeRefused}
-	}
-	return trail, err
+	return get[AuditTrail](ctx, c, AuditPath+"?"+q.Values().Encode())
 }
 
 // OnBehalfOfHeader is the request header that carries the text of OnBehalfOf, with the escapes of a URL's path.

@@ -2,8 +2,7 @@ package client
 
 import "context"
 
-// This file has the requests that `blockrepl bench` sends. Servers of release 0.4.0 do not know them, so the methods
-// then return a CommandError.
+// This file has the requests that `blockrepl bench` sends.
 
 // A scratch volume is the only kind of volume that BenchVolume writes to. Its name begins with ScratchPrefix, and its
 // label is ScratchLabel.
@@ -53,8 +52,7 @@ type LinkLatency struct {
 
 // BenchServer measures the disks and links of one server, one after the other. It changes no volume.
 func (c *Client) BenchServer(ctx context.Context, q BenchServerRequest) (BenchServerReport, error) {
-	report, err := post[BenchServerReport](ctx, c, "/v1/bench", q)
-	return report, explainNoBench(err)
+	return post[BenchServerReport](ctx, c, "/v1/bench", q)
 }
 
 // BenchLoad is the body of POST /v1/volumes/{name}/bench. The load ends after Seconds or after Requests, whichever
@@ -78,13 +76,5 @@ type BenchLoadReport struct {
 
 // BenchVolume runs a load on a scratch volume, inside a server that has a copy of the volume.
 func (c *Client) BenchVolume(ctx context.Context, volume string, q BenchLoad) (BenchLoadReport, error) {
-	report, err := command[BenchLoadReport](ctx, c, volume, "bench", q)
-	return report, explainNoBench(err)
-}
-
-func explainNoBench(err error) error {
-	if lacksRoute(err) {
-		return &CommandError{Text: "the server runs a version before 0.5.0, which cannot measure", Next: "upgrade it", Code: CodeRefused}
-	}
-	return err
+	return command[BenchLoadReport](ctx, c, volume, "bench", q)
 }

@@ -6,7 +6,7 @@ type DiskSpace struct {
 	SizeBytes     int64 `json:"size_bytes"`     // the whole space, used or free
 	FreeBytes     int64 `json:"free_bytes"`     // the space that is not used
 	ImageBytes    int64 `json:"image_bytes"`    // the space that the images of volumes take
-	BookmarkBytes int64 `json:"bookmark_bytes"` // the space that snapshots take
+	SnapshotBytes int64 `json:"bookmark_bytes"` // the space that snapshots take
 	JournalBytes  int64 `json:"journal_bytes"`  // the space that the journal takes
 	RemovedBytes  int64 `json:"removed_bytes"`  // removed volumes and former copies
 	OtherBytes    int64 `json:"other_bytes"`    // other programs' files, and the file system's own
@@ -43,15 +43,15 @@ type DiskStatus struct {
 	Store string `json:"store,omitempty"`
 	DiskSpace
 	Copies int `json:"copies"` // how many copies of volumes lie on the disk
-	// JournalPath is the directory that holds the journal of the disk's copies, and SnapshotPath the one that holds their
-	// snapshots. Each is "" if it is the disk itself, if the disk has never had a copy, and on a server of 0.5.0.
-	// JournalBytes and BookmarkBytes count toward the disk on which those directories lie.
+	// JournalPath is the directory that holds the journal of the disk's copies, and SnapshotPath the one that holds
+	// their snapshots. Each is "" if it is the disk itself, or if the disk has never had a copy. JournalBytes and
+	// SnapshotBytes count toward the disk on which those directories lie.
 	JournalPath  string `json:"journal_path,omitempty"`
 	SnapshotPath string `json:"snapshot_path,omitempty"`
 	// SplitCopies counts the copies on the disk whose journal and snapshots have yet to be moved to where they belong.
 	SplitCopies int `json:"split_copies,omitempty"`
-	// SnapshotFreeBytes is how much more the disk can take before the server deletes a named snapshot from it. It is 0
-	// on a disk that cannot hold snapshots, and on a server of 0.5.0.
+	// SnapshotFreeBytes is how much more the disk can take before the server refuses new snapshots on it. It is 0
+	// on a disk that cannot hold snapshots.
 	SnapshotFreeBytes int64 `json:"snapshot_free_bytes,omitempty"`
 	// Overcommit limits PromisedBytes, as a multiple of SizeBytes. Zero means no limit.
 	Overcommit float64 `json:"overcommit,omitempty"`
@@ -61,6 +61,8 @@ type DiskStatus struct {
 	LargestBytes int64 `json:"largest_bytes"`
 	// GrowthBytes is the change in the disk's used space over the last day. It is 0 during the first hours.
 	GrowthBytes int64 `json:"growth_bytes"`
+	// HourGrowthBytes is the change in the disk's used space over the last hour.
+	HourGrowthBytes int64 `json:"hour_growth_bytes,omitempty"`
 	// Found lists the volume images on this disk that belong to another data directory.
 	Found []FoundImage `json:"found,omitempty"`
 }
@@ -87,8 +89,8 @@ type Unhealable struct {
 	Volumes []string `json:"volumes"` // the names of the volumes
 	Reason  string   `json:"reason"`  // why no other server fits, for people
 	Next    string   `json:"next"`    // advice for the operator, or ""
-	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
-	Advice *Advice `json:"advice,omitempty"`
+	// Advice is Next with its operations.
+	Advice Advice `json:"advice,omitzero"`
 }
 
 // Offer is the space available for new volumes that have the given number of copies. Unlike DiskSpace, it counts a
@@ -131,8 +133,8 @@ type DiskWarning struct {
 	Kind   string `json:"kind"`   // what the warning is about: one of the Warn constants
 	Text   string `json:"text"`   // the warning, for people
 	Next   string `json:"next"`   // advice for the operator, or ""
-	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
-	Advice *Advice `json:"advice,omitempty"`
+	// Advice is Next with its operations.
+	Advice Advice `json:"advice,omitzero"`
 }
 
 // The kinds of DiskWarning.

@@ -23,10 +23,19 @@ const (
 	CauseWrongKey      Cause = "wrong_key"      // the key is not the archive's
 	CauseArchive       Cause = "archive"        // the archive cannot be read or written
 	CauseState         Cause = "state"          // the object's state forbids the request in another way
-	CauseUnclassified  Cause = "unclassified"   // the failure is no explicit refusal, so whatever its code says, a change may have taken effect
+	CauseUnclassified  Cause = "unclassified"   // the failure is no explicit refusal, so a change that has it has an unknown outcome
 )
 
-// CauseOf returns the cause that a server has given for err, or "". Servers before 0.6.0 give none.
+// LossOf returns what a request would delete, if it was refused with err because it does not accept that loss. Otherwise
+// it returns "".
+func LossOf(err error) string {
+	if e, ok := errors.AsType[*CommandError](err); ok {
+		return e.Loss
+	}
+	return ""
+}
+
+// CauseOf returns the cause that a server has given for err, or "".
 func CauseOf(err error) Cause {
 	if e, ok := errors.AsType[*CommandError](err); ok {
 		return e.Cause

@@ -1,12 +1,9 @@
 package client
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -22,8 +19,6 @@ const (
 	CertificateDue   CertificateState = "due"
 	CertificateEnded CertificateState = "ended"
 )
-
-var certificateStates = []CertificateState{CertificateValid, CertificateEnding, CertificateDue, CertificateEnded}
 
 // certificateNotice is how long before its expiry a certificate is reported. That is enough to renew it during working
 // hours, even over holidays.
@@ -69,124 +64,6 @@ func FirstEnd(list []CertificateStatus, use string) (first time.Time) {
 		}
 	}
 	return first
-}
-
-// CertificateNote is a warning about certificates that expire soon or have expired, and that one action replaces.
-type CertificateNote struct {
-	Servers      []string
-	State        CertificateState
-	Reason, Next string
-	OldClients   bool   // the note is about clients that use a former CA; State is then CertificateEnding
-	Advice       Advice // Next with its operations
-}
-
-// CertificateNotes returns the notes on the servers' certificates, the worst first.
-func CertificateNotes(servers []ServerStatus) (notes []CertificateNote) {
-	type kind struct {
-		state    CertificateState
-		ca, next string
-	}
-	type group struct {
-		servers []string
-		first   time.Time
-		advice  Advice
-	}
-	groups := map[kind]*group{}
-	for i := range servers {
-		for _, c := range servers[i].Certificates {
-			if c.State == CertificateValid {
-				continue
-			}
-			advice := c.advice()
-			k := kind{state: c.State, next: advice.Text}
-			if c.CA {
-				k.ca = c.Name
-			}
-			if groups[k] == nil {
-				groups[k] = &group{first: c.Ends, advice: advice}
-			}
-			g := groups[k]
-			g.servers = append(g.servers, servers[i].Server)
-			if c.Ends.Before(g.first) {
-				g.first = c.Ends
-			}
-		}
-	}
-	for k, g := range groups {
-		names := slices.Compact(g.servers)
-		notes = append(notes, CertificateNote{Servers: names, State: k.state, Reason: endText(k.state, k.ca, names, g.first), Next: k.next, Advice: g.advice})
-	}
-	slices.SortFunc(notes, func(a, b CertificateNote) int {
-		return cmp.Or(slices.Index(certificateStates, b.State)-slices.Index(certificateStates, a.State), cmp.Compare(a.Reason, b.Reason))
-	})
-	return append(notes, oldClientsNote(servers)...)
-}
-
-// oldClientsNote returns the note on the clients that still use a former CA, if there are any.
-func oldClientsNote(servers []ServerStatus) []CertificateNote {
-	const shown = 20
-	n := CertificateNote{State: CertificateEnding, OldClients: true, Next: "give each client its new files, then restart or migrate it: QEMU reads them only when it starts"}
-	var names []string
-	for i := range servers {
-		for _, c := range servers[i].Certificates {
-			if len(c.OldClients) > 0 {
-				n.Servers, names = append(n.Servers, servers[i].Server), append(names, c.OldClients...)
-			}
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-	slices.SortFunc(names, ByNumber)
-	names = slices.Compact(names)
-	n.Reason = "these clients still use the old CA, and may be locked out when they reconnect: " + strings.Join(names[:min(shown, len(names))], ", ")
-	if more := len(names) - shown; more > 0 {
-		n.Reason += fmt.Sprintf(" and %d more", more)
-	}
-	n.Advice.Text = n.Next
-	return []CertificateNote{n}
-}
-
-// advice tells the operator how to replace the certificate. It suggests `cert renew` only for the certificates between
-// servers, because that command replaces no others.
-func (c *CertificateStatus) advice() Advice {
-	switch {
-	case c.Spare:
-		return Advice{Text: "replace the certificates that this CA signed, then remove it from " + c.File + " and reload the server"}
-	case slices.Contains(c.Uses, "peers"):
-		renew := AdviceStep{Operation: "cert renew"}
-		return Advice{Text: "on the host that has the CA, type: " + renew.String(), Steps: []AdviceStep{renew}}
-	}
-	// The command is no step, because its arguments are not known.
-	return Advice{Text: "replace " + c.File + " and reload the server; `blockrepl cert create` makes certificates"}
-}
-
-// endText returns a sentence that says when the servers' certificates expire, or their CA's certificate if ca is not
-// "".
-func endText(state CertificateState, ca string, servers []string, first time.Time) string {
-	const shown = 8
-	of := "server " + servers[0]
-	if len(servers) > 1 {
-		of = "servers " + strings.Join(servers[:min(shown, len(servers))], ", ")
-	}
-	if more := len(servers) - shown; more > 0 {
-		of += fmt.Sprintf(" and %d more", more)
-	}
-	subject := "the certificate of " + of
-	ends := "ends"
-	on := " on "
-	if ca != "" {
-		subject = fmt.Sprintf("the certificate of the CA %q at %s", ca, of)
-	} else if len(servers) > 1 {
-		subject = "the certificates of " + of
-		ends = "end"
-		on = ", the first on "
-	}
-	on += first.UTC().Format("2006-01-02 15:04 MST")
-	if state == CertificateEnded {
-		return subject + " ended" + on + "; new TLS connections fail"
-	}
-	return subject + " " + ends + on
 }
 
 // RenewProtocol is the ALPN protocol by which one server renews the certificate of another server to which it has no

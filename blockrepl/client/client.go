@@ -18,13 +18,9 @@ import (
 // DefaultAddr is a server's default admin address.
 const DefaultAddr = Addr("127.0.0.1:10811")
 
-const (
-	// answerMax bounds the size of a response, in bytes. The status of the largest cluster must fit: 256,000 volumes
-	// with one copy, at about 1 KiB each. Journal records are streamed and exempt.
-	answerMax = 512 << 20
-	// refusalMax bounds the size of an error response.
-	refusalMax = 64 << 10
-)
+// answerMax bounds the size of a response, in bytes. The status of the largest cluster must fit: 256,000 volumes with one
+// copy, at about 1 KiB each. Journal records are streamed and exempt.
+const answerMax = 512 << 20
 
 // Client sends requests to one server's admin address. It is safe for concurrent use.
 type Client struct {
@@ -99,10 +95,14 @@ type CommandError struct {
 	Text string `json:"error"` // one line
 	Next string `json:"next"`  // advice for the operator, or ""
 	Code string `json:"code"`  // classifies the failure: one of the Code constants; "" if the response is not from a blockrepl server
-	// Cause says why the request has failed. It is "" if the server does not know, or is older than 0.6.0.
+	// Cause says why the request has failed. It is "" if the server does not know.
 	Cause Cause `json:"cause,omitempty"`
 	// Needs is the flag that would override the refusal, as in PromoteReport.
 	Needs string `json:"needs,omitempty"`
+	// Steps has the operations that the error advises, with their arguments. It may lack some that the text names.
+	Steps *[]AdviceStep `json:"steps,omitempty"`
+	// Loss names what the request would delete, if it is refused because it does not accept that loss.
+	Loss string `json:"loss,omitempty"`
 	// Overcommitted is set if the request was refused because it would exceed a disk's overcommit limit.
 	Overcommitted bool `json:"overcommitted,omitempty"`
 	// NoServer is set if a limited door (proxy) got no answer from the servers to which it passes requests on.
@@ -115,6 +115,17 @@ type CommandError struct {
 	LacksRight string `json:"lacks_right,omitempty"`
 	// FlagAdvice, if set, repeats a clause of the text that advises a flag. Omit that clause for users who type no command.
 	FlagAdvice string `json:"flag_advice,omitempty"`
+	// Report is what a success would answer with, if a promotion, a heal, a drill, a rollback or a command about standbys has
+	// come far enough to describe its failure.
+	Report *json.RawMessage `json:"report,omitempty"`
+}
+
+// Reported passes a command's results on, but replaces an error that has a CommandError.Report by that report.
+func Reported[Report any](report Report, err error) (Report, error) {
+	if e, ok := errors.AsType[*CommandError](err); ok && e.Report != nil && json.Unmarshal(*e.Report, &report) == nil {
+		return report, nil
+	}
+	return report, err
 }
 
 // IsPermanent reports whether err is a refusal that retrying the same request cannot overcome.
@@ -165,6 +176,10 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 	if rest, ok := strings.CutPrefix(path, "/v1/"); ok && c.Server != "" {
 		path = "/v1/servers/" + url.PathEscape(c.Server) + "/" + rest
 	}
+	// The server redirects such a path to another resource, so the removal of a snapshot ".." would remove its volume.
+	if base, _, _ := strings.Cut(path, "?"); strings.Contains(base, "//") || strings.Contains(base+"/", "/./") || strings.Contains(base+"/", "/../") {
+		return nil, &CommandError{Text: "a name must begin with a letter or a digit", Code: CodeBadRequest, Cause: CauseInvalid}
+	}
 	// Use the host name "blockrepl", because the server checks the host name to keep browsers out, and a web page
 	// cannot use this name.
 	req, err := http.NewRequestWithContext(ctx, method, "http://blockrepl"+path, in)
@@ -206,18 +221,18 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 }
 
 func refusal(resp *http.Response, method string) error {
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, refusalMax)) // a partial body is more useful than the read error
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, answerMax)) // a partial body is more useful than the read error
 	e := new(CommandError)
 	if err := json.Unmarshal(text, e); err != nil || e.Text == "" {
 		e = &CommandError{Text: fmt.Sprintf("the answer is %s: %q", resp.Status, bytes.TrimSpace(text)),
-			Next: "is that a server's address for commands? the `metrics` address accepts no commands"}
+			Next: "is that a server's address for commands? the `metrics` address accepts no commands, and a server of an older version lacks some"}
 	}
 	if e.Code == "" && method != http.MethodGet && resp.StatusCode >= http.StatusInternalServerError {
 		// A 5xx response without a code leaves the outcome unknown. It may come from a proxy that has already passed
 		// the command on, or be a server's answer that was cut short.
 		return &CommandError{Text: "the outcome is unknown: " + e.Text, Next: "to find out: blockrepl status", Code: CodeTimeout}
 	}
-	return explainNoField(e)
+	return explainUnknownField(e)
 }
 
 // get sends a GET request and decodes the response.
@@ -256,7 +271,7 @@ func send[Report any](ctx context.Context, c *Client, method, path string, reque
 	if method == http.MethodDelete {
 		text = nil
 	}
-	if c.Passed != nil && isDryRun(text) {
+	if _, query, _ := strings.Cut(path, "?"); c.Passed != nil && (isDryRun(text) || strings.Contains(query, "dry_run")) {
 		quiet := *c
 		quiet.Passed = nil
 		c = &quiet

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,18 +14,19 @@ import (
 // PartialSuffix is appended to the name of a clone until it is complete.
 const PartialSuffix = ".partial"
 
-// CloneRequest is the body of POST /v1/volumes/{name}/clone.
+// CloneRequest is the body of POST /v1/volumes/{name}/clones.
 type CloneRequest struct {
-	At string `json:"at"` // a snapshot or moment; see BookmarkList.Find
+	At string `json:"at"` // a snapshot or moment; see VolumeSnapshots.Find
 	To string `json:"to"` // required: the new volume's name
+	// AtSeq, unless it is 0, is the sequence number of the snapshot that a dry run has shown. The clone is refused if At
+	// means another state by now.
+	AtSeq uint64 `json:"at_seq,omitempty"`
 	// Servers, Witnesses and Async name the servers that get a copy of the clone, only a vote, or an asynchronous copy.
 	// They default to those of the source.
 	Servers   []string `json:"servers,omitempty"`
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
-	Force     bool     `json:"force,omitempty"` // proceed even if a server lacks space, or no majority of the servers answers
-	// IgnoreSpace skips only the check for space, and NoMajority only the check for a majority; Force skips both.
-	// Servers of release 0.3.0 reject these fields.
+	// IgnoreSpace skips the check for space, and NoMajority the check for a majority of the servers.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"`
 	// Copies, Tags and Apart make the cluster choose the clone's servers anew, as in CreateRequest. Any of the three
@@ -41,7 +41,7 @@ type CloneRequest struct {
 	// the source's value.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
 	// Options holds the other options in which the clone differs from its source, named and spelled as in
-	// docs/volumes/options.md. Servers of release 0.3.0 reject this field.
+	// docs/volumes/options.md.
 	Options map[string]string `json:"options,omitempty"`
 	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
@@ -51,7 +51,7 @@ type CloneRequest struct {
 type CloneReport struct {
 	Volume   string   `json:"volume"`   // the clone's name
 	Source   string   `json:"source"`   // the name of the volume that is cloned
-	Bookmark Bookmark `json:"bookmark"` // the snapshot or moment that the clone starts from
+	Snapshot Snapshot `json:"bookmark"` // the snapshot or moment that the clone starts from
 	// UUID identifies the clone, and SourceUUID its source.
 	UUID       string `json:"uuid,omitempty"`
 	SourceUUID string `json:"source_uuid,omitempty"`
@@ -66,8 +66,7 @@ type CloneReport struct {
 	Degraded
 }
 
-// FillRequest is the body of POST /v1/volumes/{name}/fill, which copies one range of a snapshot into an unfinished
-// clone.
+// FillRequest asks a server to copy one range of a snapshot into an unfinished clone.
 type FillRequest struct {
 	Source string `json:"source"` // the volume that is cloned
 	Seq    uint64 `json:"seq"`    // the snapshot's sequence number
@@ -101,7 +100,7 @@ func (e *CloneError) Error() string {
 // Unwrap returns the reason.
 func (e *CloneError) Unwrap() error { return e.Err }
 
-// CloneUpdate is one line of the streamed answer to POST /v1/volumes/{name}/clone?wait, which runs the whole clone.
+// CloneUpdate is one line of the streamed answer to POST /v1/volumes/{name}/clones?wait, which runs the whole clone.
 // Every line but the last reports progress in Work.
 type CloneUpdate struct {
 	CloneReport
@@ -119,7 +118,7 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 	if err != nil {
 		return r, fmt.Errorf("encode request: %w", err)
 	}
-	body, err := c.open(ctx, http.MethodPost, volumePath(volume, "clone?wait&replace"), bytes.NewReader(request))
+	body, err := c.open(ctx, http.MethodPost, volumePath(volume, "clones?wait"), bytes.NewReader(request))
 	if err != nil {
 		return r, err
 	}
@@ -130,7 +129,7 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 		if err := c.decode("clone", bytes.NewReader(lines.Bytes()), &u); err != nil {
 			return r, err
 		}
-		// A server of release 0.3.0 reports a failure as a bare CommandError.
+		// A failure that leaves no partial volume comes as a bare CommandError.
 		if e := new(CommandError); json.Unmarshal(lines.Bytes(), e) == nil && e.Text != "" {
 			return r, &CloneError{q.To + PartialSuffix, false, e}
 		}
@@ -140,8 +139,6 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 			return r, u.Failure
 		case u.Failure != nil:
 			return r, &CloneError{r.Partial, u.Copied, u.Failure}
-		case u.Work == nil && r.Partial != "":
-			return r, &CloneError{r.Partial, false, errors.New("the server is too old to copy the clone: upgrade the server")}
 		case u.Work == nil:
 			return r, nil
 		case progress != nil:

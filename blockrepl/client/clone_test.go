@@ -13,11 +13,10 @@ func TestCloneReportsProgressAndFailures(t *testing.T) {
 	const partial = `{"volume":"x","partial":"x.partial","servers":["b"],"bookmark":{"size_bytes":512},"history_seconds":600`
 	const working = partial + `,"work":{"done_bytes":512}}` + "\n"
 	for name, c := range map[string]struct{ answer, requests, err string }{
-		"done":         {working + `{"volume":"x"}`, "clone", "<nil>"},
-		"older server": {working + partial + "}", "clone", "too old"},
-		"rename fails": {working + partial + `,"copied":true,"failure":{"error":"no"}}`, "clone", "cannot be renamed: no"},
-		"plain error":  {working + `{"error":"no link"}`, "clone", "x.partial is not whole: no link"},
-		"cut off":      {working, "clone", "x.partial is not whole"},
+		"done":         {working + `{"volume":"x"}`, "clones", "<nil>"},
+		"rename fails": {working + partial + `,"copied":true,"failure":{"error":"no"}}`, "clones", "cannot be renamed: no"},
+		"plain error":  {working + `{"error":"no link"}`, "clones", "x.partial is not whole: no link"},
+		"cut off":      {working, "clones", "x.partial is not whole"},
 	} {
 		var requests []string
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -43,8 +43,8 @@ type ServerStatus struct {
 	Volumes   int          `json:"volumes"`    // how many volumes the server is a member of
 	Leads     int          `json:"leads"`      // how many volumes the server is the master of
 	Links     []LinkStatus `json:"links"`      // its links to the other servers
-	// Findings are the values from which Reason and Next are rendered. Status.Findings also covers the servers that have
-	// only those texts.
+	// Findings are the values from which Reason and Next are rendered. A sender who is limited to projects gets only
+	// those texts here, and their findings in Status.Findings.
 	Findings []Finding `json:"findings,omitempty"`
 	// LinksOmitted counts the healthy links, which Links omits in a cluster of more than seven servers.
 	LinksOmitted int `json:"links_omitted,omitempty"`
@@ -54,15 +54,6 @@ type ServerStatus struct {
 	Draining bool              `json:"draining,omitempty"` // the server's volumes are being moved away, and it accepts no new ones
 	Door     bool              `json:"door,omitempty"`     // the server is a proxy, which never holds a copy
 	Cordon
-	// IgnoresCordons warns that this server runs release 0.3.0, which does not know cordons. It is set only while some
-	// server is cordoned or in maintenance.
-	IgnoresCordons bool `json:"ignores_cordons,omitempty"`
-	// IgnoresProjects warns that this server runs release 0.4.0, which knows no quotas. It is set only while the cluster
-	// has a project.
-	IgnoresProjects bool `json:"ignores_projects,omitempty"`
-	// IgnoresShares warns that this server runs release 0.4.0, which neither serves nor guards a share. It is set only
-	// in a status that lists a share.
-	IgnoresShares bool `json:"ignores_shares,omitempty"`
 	// OnlyVolumes holds the name patterns of the volumes that a limited door (a restricted proxy) may open. Such a
 	// door is listed while it runs. If it is silent and its certificate expires soon, it is listed without the
 	// patterns.
@@ -98,8 +89,8 @@ type LinkStatus struct {
 	Reason    string `json:"reason"`     // why the link is down or unstable
 	// Next is the advice if one server refuses the other, and otherwise empty.
 	Next string `json:"next,omitempty"`
-	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
-	Advice *Advice `json:"advice,omitempty"`
+	// Advice is Next with its operations.
+	Advice Advice `json:"advice,omitzero"`
 }
 
 // Healthy reports whether the link is up and stable.
@@ -120,10 +111,8 @@ type ClusterVolume struct {
 	// Reason explains State, and Next is the advice. Both call every server by its id, so they make sense on any host.
 	Reason string `json:"reason"`
 	Next   string `json:"next"`
-	// Findings are the values from which Reason, Next and Reasons are rendered.
+	// Findings are the values from which Reason and Next are rendered.
 	Findings []Finding `json:"findings,omitempty"`
-	// Reasons splits Reason into its parts. It is nil if no part has a ReasonKind, or if the server runs release 0.4.0.
-	Reasons []Reason `json:"reasons,omitempty"`
 	// Server is the server that reported State: the master, if it responds. It is "" for an unreachable volume.
 	Server      string             `json:"server"`
 	Master      string             `json:"master"`                // "" if no master is known
@@ -141,14 +130,15 @@ type ClusterVolume struct {
 	// Label is a text that says what the volume is for. It is unknown for an unreachable volume.
 	Label string `json:"label,omitempty"`
 	// OnDegraded is the policy for a copy that falls silent: suspend, continue or majority. It is unknown for an
-	// unreachable volume, and if Server runs 0.3.0.
+	// unreachable volume.
 	OnDegraded string `json:"on_degraded,omitempty"`
+	// DefaultPolicy is set if nobody chose OnDegraded, so that it follows the members.
+	DefaultPolicy bool `json:"default_policy,omitempty"`
 	// ArchiveLate is set if the volume's backup has lacked recent writes or a usable full backup for minutes. State
 	// does not reflect this.
 	ArchiveLate bool `json:"archive_late,omitempty"`
 	// Archive is the report of the server that uploads the volume to the archive. For a volume that was never written,
-	// any server with a copy reports it. It is nil if there is no archive, or if the uploading server is silent or runs
-	// release 0.3.0.
+	// any server with a copy reports it. It is nil if there is no archive, or if the uploading server is silent.
 	Archive *ServerArchive `json:"archive,omitempty"`
 	// Standby is the standby status as Server reports it. It is nil unless the volume is a standby, or was superseded
 	// by its standby in another cluster.
@@ -175,6 +165,16 @@ func (s *ServerStatus) IsLimitedDoor() bool { return len(s.OnlyVolumes) > 0 || l
 
 // Runs reports whether the server is known to run.
 func (s *ServerStatus) Runs() bool { return s.Answers || s.Linked }
+
+// UsedBytes returns the volume's use of disk space, as in VolumeLine.
+func (v *ClusterVolume) UsedBytes() (bytes *int64) {
+	for _, d := range v.Disks {
+		if slices.Contains(v.InSync, d.Server) && v.State != StateFailed {
+			bytes = new(max(d.UsedBytes, orZero(bytes)))
+		}
+	}
+	return bytes
+}
 
 // Clients returns the number of client connections to the volume on all responding servers.
 func (v *ClusterVolume) Clients() (n int) {

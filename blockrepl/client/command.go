@@ -1,14 +1,16 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"net/http"
 	"strconv"
 )
 
 // Each volume command has a request, a report and a method of Client. After an error, OutcomeOf says
 // whether the command may have taken effect.
 
-// PromoteRequest is the body of POST /v1/volumes/{name}/promote, sent to the server that is to become master.
+// PromoteRequest is the body of POST /v1/volumes/{name}/promotions, sent to the server that is to become master.
 type PromoteRequest struct {
 	DryRun        bool `json:"dry_run"`         // run the checks, and change nothing
 	OldMasterDead bool `json:"old_master_dead"` // the operator asserts that the old master is dead
@@ -22,14 +24,6 @@ type PromoteRequest struct {
 
 // AutomaticParameter is the query parameter for PromoteRequest.Automatic.
 const AutomaticParameter = "automatic"
-
-// Route returns the request's path below /v1/volumes/{name}/, with its query.
-func (q PromoteRequest) Route() string {
-	if q.Automatic {
-		return "promote?" + AutomaticParameter + "=1"
-	}
-	return "promote"
-}
 
 // PromoteReport is the response to a PromoteRequest or a ResolveRequest. --dry-run prints it.
 type PromoteReport struct {
@@ -55,7 +49,7 @@ type PromoteReport struct {
 	// finding in the candidate's image, even in a dry run.
 	InSync  []string `json:"in_sync"`
 	Warning string   `json:"warning"`
-	// Cause classifies the refusal, unless Allowed is set. Servers before 0.6.0 give none.
+	// Cause classifies the refusal, unless Allowed is set.
 	Cause Cause `json:"cause,omitempty"`
 }
 
@@ -79,17 +73,17 @@ type PromoteServer struct {
 // Promote makes the server the volume's master. A refusal that a flag can override is not an error: Allowed
 // is false and Needs names the flag.
 func (c *Client) Promote(ctx context.Context, volume string, q PromoteRequest) (PromoteReport, error) {
-	return command[PromoteReport](ctx, c, volume, q.Route(), q)
+	return Reported(command[PromoteReport](ctx, c, volume, "promotions"+flags(map[string]bool{AutomaticParameter: q.Automatic}), q))
 }
 
 // ForgetRequest is the body of POST /v1/volumes/{name}/forget, handled by the master.
 type ForgetRequest struct {
-	Server string `json:"server"` // required: the server to exclude, or to take back
-	Force  bool   `json:"force"`  // proceed even without a majority of the members
+	Server     string `json:"server"`                // required: the server to exclude, or to take back
+	NoMajority bool   `json:"no_majority,omitempty"` // proceed even without a majority of the members
 	// Undo returns the server to the in-sync set as soon as it has caught up, without the usual trial period
 	// (probation).
 	Undo   bool `json:"undo,omitempty"`
-	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
+	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing
 }
 
 // ForgetReport is the response to a successful ForgetRequest. Warning names the server that must not be
@@ -110,11 +104,11 @@ func (c *Client) Forget(ctx context.Context, volume string, q ForgetRequest) (Fo
 // ResolveRequest is the body of POST /v1/volumes/{name}/resolve, handled by the server whose side is kept.
 type ResolveRequest struct {
 	Keep string `json:"keep"` // required: the server whose side is kept
-	// AcceptLoss accepts the loss of writes that only unreachable servers of the kept side may have.
+	// AcceptLoss accepts the loss of the other side's snapshots, and of writes that only absent servers of the kept side may have.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// Force proceeds even if clients are attached to the discarded side.
-	Force  bool `json:"force,omitempty"`
-	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
+	// Disconnect proceeds even if clients are attached to the discarded side.
+	Disconnect bool `json:"disconnect,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing
 }
 
 // Resolve ends a split brain. The side of q.Keep survives; the others quarantine their diverged records.
@@ -122,24 +116,18 @@ func (c *Client) Resolve(ctx context.Context, volume string, q ResolveRequest) (
 	return command[PromoteReport](ctx, c, volume, "resolve", q)
 }
 
-// ResizeRequest is the body of POST /v1/volumes/{name}/resize, sent to any server.
+// ResizeRequest enlarges a volume.
 type ResizeRequest struct {
-	SizeBytes int64 `json:"size_bytes"` // required: the new size; a volume cannot shrink
-	// Force proceeds even if a server lacks the disk space for the full size, or is unreachable.
-	Force bool `json:"force"`
-	// DryRun runs the checks and changes nothing.
-	DryRun bool `json:"dry_run,omitempty"`
-	// IgnoreSpace skips only the check for space, and NoMajority only the check that the servers answer; Force skips
-	// both. Servers of release 0.3.0 reject these fields.
-	IgnoreSpace bool `json:"ignore_space,omitempty"`
-	NoMajority  bool `json:"no_majority,omitempty"`
+	SizeBytes   int64 `json:"size_bytes"`             // the new size; a volume cannot shrink
+	DryRun      bool  `json:"dry_run,omitempty"`      // run the checks, and change nothing
+	IgnoreSpace bool  `json:"ignore_space,omitempty"` // proceed even if a server lacks the disk space for the full size
+	NoMajority  bool  `json:"no_majority,omitempty"`  // proceed even if a server is unreachable
 }
 
-// SetRequest is the body of POST /v1/volumes/{name}/set, handled by the master. Zero fields leave their
-// option unchanged.
+// SetRequest changes a volume's options. Zero fields leave their option unchanged.
 type SetRequest struct {
-	OnDegraded string `json:"on_degraded"` // suspend, continue, majority
-	KeepBytes  int64  `json:"keep_bytes"`  // the limit on the records kept for absent servers
+	OnDegraded string `json:"on_degraded,omitempty"` // suspend, continue, majority
+	KeepBytes  int64  `json:"keep_bytes,omitempty"`  // the limit on the records kept for absent servers
 	// HistorySeconds is how long every past moment stays available. 0 disables history; nil leaves it
 	// unchanged.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
@@ -148,7 +136,7 @@ type SetRequest struct {
 	Label  *string `json:"label,omitempty"`
 	Origin *string `json:"origin,omitempty"`
 	// Claim sets the note from which an orchestrator's driver, such as the CSI driver, rebuilds its objects for the
-	// volume. nil leaves it unchanged; a pointer to "" removes it. Servers of release 0.3.0 reject this field.
+	// volume. nil leaves it unchanged; a pointer to "" removes it.
 	Claim *string `json:"claim,omitempty"`
 	// The next three fields set when an absent member is replaced, and which servers may get a copy; see Placement. nil
 	// leaves an option unchanged; a pointer to 0, an empty list or "" turns it off.
@@ -158,15 +146,17 @@ type SetRequest struct {
 	// The next four fields set the interval of scrubs, the snapshot schedule and the two rate limits; see Settings. nil
 	// leaves an option unchanged; a pointer to 0 or "" turns it off.
 	ScrubEverySeconds *int64  `json:"scrub_every_seconds,omitempty"` // the interval of scrubs; 0 turns them off
-	Bookmarks         *string `json:"bookmarks,omitempty"`           // the schedule of automatic snapshots; "" turns it off
+	Snapshots         *string `json:"bookmarks,omitempty"`           // the schedule of automatic snapshots; "" turns it off
 	IOPS              *int64  `json:"iops,omitempty"`                // the limit on requests per second; 0 removes it
 	BandwidthBytes    *int64  `json:"bandwidth_bytes,omitempty"`     // the limit on bytes per second; 0 removes it
 	// Follow is "master", "copy" or "off"; see Settings.Follow. Setting any value also unpins a master that an earlier
 	// Promote has chosen.
 	Follow string `json:"follow,omitempty"`
-	// Backup, if it points to false, leaves the volume out of the archive. Servers of 0.3.0 reject it.
+	// Backup, if it points to false, leaves the volume out of the archive.
 	Backup *bool `json:"backup,omitempty"`
-	// DryRun runs the checks, and reports the options as they would be. Servers of 0.3.0 reject it.
+	// AcceptLoss allows a shorter history or schedule that deletes something.
+	AcceptLoss bool `json:"-"`
+	// DryRun runs the checks, and reports the options as they would be.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
@@ -175,8 +165,8 @@ type Settings struct {
 	// ScrubEverySeconds is the interval in which each copy reads and checks all its data once; 0 is off. The default is
 	// 30 days.
 	ScrubEverySeconds int64 `json:"scrub_every_seconds"`
-	// Bookmarks is the schedule of snapshots, such as "hourly:24,daily:7"; "" is off.
-	Bookmarks string `json:"bookmarks,omitempty"`
+	// Snapshots is the schedule of snapshots, such as "hourly:24,daily:7"; "" is off.
+	Snapshots string `json:"bookmarks,omitempty"`
 	// IOPS and BandwidthBytes limit the requests and the bytes per second of all clients together; 0 is off. The
 	// lowest limits are 10 and 1 MiB.
 	IOPS           int64 `json:"iops,omitempty"`
@@ -198,11 +188,20 @@ type SetReport struct {
 	HistorySeconds *int64     `json:"history_seconds,omitempty"`
 	Placement      *Placement `json:"placement,omitempty"` // nil if none of its options is set
 	Settings       *Settings  `json:"settings,omitempty"`  // nil if all have their defaults
+	// Loss names the history and the snapshots that the change deletes, or is "".
+	Loss string `json:"loss,omitempty"`
+	// Copies is the number of synchronous copies, if the request has set it. Members then describes each change of a
+	// member, for people. New copies are filled after the answer.
+	Copies  int64    `json:"copies,omitempty"`
+	Members []string `json:"member_changes,omitempty"`
 }
 
-// Set changes the options of a volume that exists.
+// Set changes the options of a volume that exists. See LossOf for the refusal that AcceptLoss lifts.
 func (c *Client) Set(ctx context.Context, volume string, q SetRequest) (SetReport, error) {
-	return command[SetReport](ctx, c, volume, "set", q)
+	f := ChangeFlags{DryRun: q.DryRun, AcceptLoss: q.AcceptLoss}
+	q.DryRun = false
+	r, err := c.changeVolume(ctx, http.MethodPatch, volume, q, f)
+	return r.Options(), err
 }
 
 // MemberRequest is the body of POST /v1/volumes/{name}/member, handled by the master. It adds a server,
@@ -215,6 +214,8 @@ type MemberRequest struct {
 	Yes bool `json:"yes,omitempty"`
 	// AcceptDamage proceeds even if the change may spread the damage that a verify found, or remove an intact copy.
 	AcceptDamage bool `json:"accept_damage,omitempty"`
+	// AcceptLoss proceeds even if the server may have the last content of a named snapshot.
+	AcceptLoss bool `json:"accept_loss,omitempty"`
 }
 
 // The roles of a volume's members.
@@ -230,7 +231,8 @@ type MemberReport struct {
 	Done   bool           `json:"done"`   // false: it was a dry run
 	Note   string         `json:"note"`   // what the change means, with any warnings, for people
 	Roster []MemberStatus `json:"roster"` // as it would be, after a dry run; empty if reading it timed out
-	// Needs is "--yes" after a dry run if the command itself would be refused without MemberRequest.Yes.
+	// Needs has, after a dry run, the flags without which the command itself would be refused: "--yes",
+	// "--accept-loss", or both with a space between them.
 	Needs string `json:"needs,omitempty"`
 }
 
@@ -239,7 +241,7 @@ func (c *Client) Member(ctx context.Context, volume string, q MemberRequest) (Me
 	return command[MemberReport](ctx, c, volume, "member", q)
 }
 
-// ResizeReport is the response to a ResizeRequest. Warning lists the checks that Force overrode, if any.
+// ResizeReport is the response to a ResizeRequest. Warning lists the checks that the request overrode, if any.
 type ResizeReport struct {
 	Volume    string `json:"volume"`     // the volume's name
 	SizeBytes int64  `json:"size_bytes"` // the volume's size
@@ -252,7 +254,9 @@ type ResizeReport struct {
 
 // Resize changes a volume's size on all its servers. A server that is down applies the change when it returns.
 func (c *Client) Resize(ctx context.Context, volume string, q ResizeRequest) (ResizeReport, error) {
-	return command[ResizeReport](ctx, c, volume, "resize", q)
+	f := ChangeFlags{DryRun: q.DryRun, IgnoreSpace: q.IgnoreSpace, NoMajority: q.NoMajority}
+	r, err := c.changeVolume(ctx, http.MethodPatch, volume, VolumeResource{SizeBytes: &q.SizeBytes}, f)
+	return *cmp.Or(r.Resized, &ResizeReport{Volume: r.Name, SizeBytes: orZero(r.SizeBytes)}), err
 }
 
 // ReconnectPath is where a server accepts a ReconnectRequest.
@@ -261,9 +265,10 @@ const ReconnectPath = "/v1/reconnect"
 // ReconnectRequest is the body of POST /v1/reconnect.
 type ReconnectRequest struct {
 	Volume string `json:"volume"` // required: the volume's name
-	// SizeBytes, unless it is 0, spares the connections that have this size already. It is sent in the query, where release
-	// 0.5.0 ignores it. That release would refuse an operator's body with an unknown field.
+	// SizeBytes, unless it is 0, spares the connections that have this size already. It is sent in the query.
 	SizeBytes int64 `json:"-"`
+	// QEMU also closes the connection of each QEMU that may write. One without reconnect-delay then gets I/O errors.
+	QEMU bool `json:"qemu,omitempty"`
 }
 
 // ReconnectReport is the response to a ReconnectRequest.
@@ -286,11 +291,10 @@ func (c *Client) Reconnect(ctx context.Context, q ReconnectRequest) (ReconnectRe
 type InitRequest struct {
 	Content string `json:"content"` // required: what the volume starts with: one of the Init constants
 	From    string `json:"from"`    // with InitCopy: a path on the server's host
-	// Raw accepts content that looks like a compressed file or a format such as qcow2. A server of release 0.3.0 always
-	// accepts such content, but rejects this field.
+	// Raw accepts content that looks like a compressed file or a format such as qcow2.
 	Raw    bool `json:"raw,omitempty"`
-	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
-	// IgnoreSpace continues to copy even if a server lacks the space for the data. Servers of 0.5.0 reject it.
+	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing
+	// IgnoreSpace continues to copy even if a server lacks the space for the data.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 }
 
@@ -325,7 +329,7 @@ type VerifyRequest struct {
 	// Accept names a server whose image was changed on purpose. Its changed blocks are written to the volume instead of
 	// being repaired.
 	Accept string `json:"accept,omitempty"`
-	DryRun bool   `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
+	DryRun bool   `json:"dry_run,omitempty"` // run the checks and change nothing
 }
 
 // VerifyReport is the answer to a VerifyRequest.

@@ -140,7 +140,7 @@ func (s *session) askSize(ctx context.Context) (int64, error) {
 	s.mu.Unlock()
 	for {
 		conn, err := s.as.dial(ctx, search.server(), search.patience(), func(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
-			return h.Go(ExportName{Volume: s.volume, ReadOnly: true, At: s.as.At, ID: s.known.ID(search.server(), s.given)}.String())
+			return h.Go(ExportName{Volume: s.volume, ReadOnly: true, At: s.as.At, ID: s.known.ID()}.String())
 		})
 		if err == nil {
 			size := conn.Export.Size

@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// DiffRequest names two moments of a volume, in either order, in the syntax of BookmarkList.Find.
+// DiffRequest names two moments of a volume, in either order, in the syntax of VolumeSnapshots.Find.
 type DiffRequest struct {
 	From string
 	To   string // "": the present
@@ -17,8 +17,8 @@ type DiffRequest struct {
 // /v1/volumes/{name}/diff?from=…&to=…&off=….
 type DiffReport struct {
 	Volume string   `json:"volume"` // the volume's name
-	From   Bookmark `json:"from"`   // the earlier of the two moments
-	To     Bookmark `json:"to"`     // the later moment; if it has no name, the present
+	From   Snapshot `json:"from"`   // the earlier of the two moments
+	To     Snapshot `json:"to"`     // the later moment; if it has no name, the present
 	Bytes  int64    `json:"bytes"`  // the total length of the listed extents
 	// Extents lists the ranges written in between, in ascending order. Their data may be unchanged.
 	Extents []DifferentExtent `json:"extents"`

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -42,15 +43,11 @@ func (l *ServerList) With(given []Addr) []Addr {
 	return slices.Concat(given, slices.DeleteFunc(slices.Clone(l.learned), func(a Addr) bool { return slices.Contains(given, a) }))
 }
 
-// ID returns the volume UUID to send as ExportName.ID to a server. A learned address needs the UUID, because from the
-// client's network it may lead to another cluster. For an address in given, ID returns "", because that server may be
-// too old to know the option.
-func (l *ServerList) ID(server Addr, given []Addr) string {
+// ID returns the volume UUID to send as ExportName.ID, or "" if no server has named it yet. Every server gets it, because
+// another volume may have taken the name, and a learned address may lead to another cluster.
+func (l *ServerList) ID() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if slices.Contains(given, server) {
-		return ""
-	}
 	return l.id
 }
 
@@ -88,12 +85,13 @@ func (l *ServerList) Close() {
 	}
 }
 
-// learn adds the addresses in d to the list, unless d describes another volume. Earlier addresses stay, because a
-// server that is down now may return, and a server that has lost its copy still exports the volume.
+// learn adds the addresses in d to the list, unless d describes another volume, or one that is not created yet and so has
+// an id of zeroes. Earlier addresses stay, because a server that is down now may return, and a server that has lost its
+// copy still exports the volume.
 func (l *ServerList) learn(d Directory) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if d.ID == "" || l.id != "" && l.id != d.ID {
+	if strings.Trim(d.ID, "0-") == "" || l.id != "" && l.id != d.ID {
 		return
 	}
 	var learned []Addr

@@ -21,7 +21,7 @@
 //	lifecycle.go        creating, listing and removing volumes
 //	narrow.go           the status and the list of some volumes, and pages of the list
 //	command.go          for each command its request, its report and its method
-//	bookmarks.go        past states of a volume; diff.go compares them, clone.go makes a volume of one
+//	snapshots.go        past states of a volume; diff.go compares them, clone.go makes a volume of one
 //	journal_records.go  records of a server's journal
 //	client.go           requests and their errors
 //	remote.go           requests to a server on another host
@@ -33,8 +33,8 @@
 //	tenure.go           which token and options each connection gets, so that a lost volume stays lost
 //	fence.go            raising a token from outside, so that a lost host can no longer write
 //
-// The shapes are stable: fields are added, never renamed, and an older server leaves new
-// ones empty.
+// The names that the manual and the examples show stay compatible with the last release; docs/clients.md has the
+// promise. All other names may change. In JSON, fields are never renamed, and an older server leaves new ones empty.
 //
 // # A new command
 //

@@ -11,20 +11,14 @@ import (
 // operation for which Client has no method. A GET sends no Request.
 type Endpoint[Request, Report any] string
 
-// Via returns a function that sends the operation through c. Its argument volume replaces {name} in the path. If the
-// server is too old to have the operation, the function calls older instead, or advises an upgrade if older is nil.
-func (e Endpoint[Request, Report]) Via(c *Client, older func(context.Context, string, Request) (Report, error)) func(ctx context.Context, volume string, q Request) (Report, error) {
-	return func(ctx context.Context, volume string, q Request) (report Report, err error) {
+// Via returns a function that sends the operation through c. Its argument volume replaces {name} in the path.
+func (e Endpoint[Request, Report]) Via(c *Client) func(ctx context.Context, volume string, q Request) (Report, error) {
+	return func(ctx context.Context, volume string, q Request) (Report, error) {
 		method, path, _ := strings.Cut(string(e), " ")
 		path = strings.Replace(path, "{name}", url.PathEscape(volume), 1)
 		if method == http.MethodGet {
-			report, err = get[Report](ctx, c, path)
-		} else {
-			report, err = send[Report](ctx, c, method, path, q)
+			return get[Report](ctx, c, path)
 		}
-		if older != nil && lacksTeamRoute(err) {
-			return older(ctx, volume, q)
-		}
-		return report, explainNoRoute(err, "lacks this operation")
+		return send[Report](ctx, c, method, path, q)
 	}
 }

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -10,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestEndpointFallsBackOnlyIfTheServerLacksIt(t *testing.T) {
+func TestEndpointSendsItsMethodAndPath(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/v1/volumes/db/echo":
@@ -18,8 +17,8 @@ func TestEndpointFallsBackOnlyIfTheServerLacksIt(t *testing.T) {
 			fmt.Fprintf(w, `"%s [%s]"`, r.Method, body)
 		case "/v1/busy":
 			http.Error(w, `{"error":"not now","code":"refused"}`, http.StatusConflict)
-		case "/v1/hidden":
-			http.Error(w, `{"error":"no","code":"refused","lacks_right":"manage-servers"}`, http.StatusForbidden)
+		case "/v1/strict":
+			http.Error(w, `{"error":"json: unknown field \"new\"","code":"bad-request"}`, http.StatusBadRequest)
 		default:
 			http.NotFound(w, r)
 		}
@@ -27,16 +26,12 @@ func TestEndpointFallsBackOnlyIfTheServerLacksIt(t *testing.T) {
 	defer server.Close()
 	c := New(Addr(server.Listener.Addr().String()))
 	defer c.Close()
-	older := func(context.Context, string, int) (string, error) { return "fallback", nil }
 	for e, want := range map[Endpoint[int, string]]string{
 		"POST /v1/volumes/{name}/echo": "POST [7]", "GET /v1/volumes/{name}/echo": "GET []",
-		"POST /v1/busy": "not now", "POST /v1/hidden": "fallback", "POST /v1/new": "fallback",
+		"POST /v1/busy": "not now", "POST /v1/strict": `older version, which does not know the field "new"`, "POST /v1/new": "404",
 	} {
-		if got, err := e.Via(c, older)(t.Context(), "db", 7); !strings.Contains(fmt.Sprint(got, err), want) {
+		if got, err := e.Via(c)(t.Context(), "db", 7); !strings.Contains(fmt.Sprint(got, err), want) {
 			t.Errorf("%s: got %q, %v; want %q", e, got, err, want)
 		}
-	}
-	if _, err := Endpoint[int, string]("POST /v1/new").Via(c, nil)(t.Context(), "", 7); !strings.Contains(fmt.Sprint(err), "upgrade") {
-		t.Errorf("without a fallback: got %v, want the advice to upgrade", err)
 	}
 }

@@ -17,7 +17,7 @@ type StateChange struct {
 	// Actor names the sender of the command that has caused the event. It is "" if the servers have acted by themselves.
 	Actor string `json:"actor,omitempty"`
 
-	// Volumes lists all volumes with the same event, Volume first. Only Gather sets it.
+	// Volumes lists all volumes with the same event, Volume first. Only merged events have it.
 	Volumes []string `json:"volumes,omitempty"`
 
 	// The remaining fields are set only in the event log.
@@ -44,11 +44,12 @@ const (
 	EventDiskFull   EventKind = "disk-full"   // a disk of the server is full; writes wait, or the others continue without it (path, free_bytes, need_bytes)
 	EventDiskRoom   EventKind = "disk-room"   // the full disk has free space again (path)
 	EventCreated    EventKind = "created"     // the volume was created (master)
+	EventCloned     EventKind = "cloned"      // the volume was made from a snapshot or a moment of another (source, bookmark)
 	EventRemoved    EventKind = "removed"     // the volume was removed
 	EventRestored   EventKind = "restored"    // the volume was undeleted, recovered, or restored from a backup (image; archive, number, time)
 	EventRenamed    EventKind = "renamed"     // the volume was renamed (from, to)
 	EventResized    EventKind = "resized"     // the volume has grown (size_bytes)
-	EventOptions    EventKind = "options"     // the volume's options changed (on_degraded, keep_bytes)
+	EventOptions    EventKind = "options"     // the volume's options changed (on_degraded, keep_bytes; history_seconds)
 	EventMember     EventKind = "member"      // a member was added, or its role changed (member, role)
 	EventMemberGone EventKind = "member-gone" // a member was removed (member)
 	EventMaster     EventKind = "master"      // a server became the volume's master (master, reason)
@@ -73,12 +74,12 @@ const (
 	EventRecovered  EventKind = "recovered"   // the volume's image could be opened on a retry
 	EventTakeover   EventKind = "takeover"    // a client took the volume from another (client, holder, server)
 	EventRolledBack EventKind = "rolled-back" // the volume went back to a snapshot (bookmark, before)
-	// EventBookmarkGone: the server could not keep a snapshot, or its retention has ended (bookmark, reason).
-	EventBookmarkGone EventKind = "bookmark-gone"
-	// EventBookmarkRemoved: a command or the schedule removed a snapshot (bookmark, held).
-	EventBookmarkRemoved EventKind = "bookmark-removed"
-	// EventBookmarkLost: no copy has the content of a named snapshot (bookmark).
-	EventBookmarkLost EventKind = "bookmark-lost"
+	// EventSnapshotGone: the server could not keep a snapshot, or its retention has ended (bookmark, reason).
+	EventSnapshotGone EventKind = "bookmark-gone"
+	// EventSnapshotRemoved: a command or the schedule removed a snapshot (bookmark, held).
+	EventSnapshotRemoved EventKind = "bookmark-removed"
+	// EventSnapshotLost: no copy has the content of a named snapshot (bookmark).
+	EventSnapshotLost EventKind = "bookmark-lost"
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
 	// EventBackupDiffers: a backup or a standby differs from its volume (reason).
@@ -147,9 +148,9 @@ const (
 // EventKinds are all kinds.
 var EventKinds = []EventKind{
 	EventStarted, EventStopped, EventDiskFull, EventDiskRoom,
-	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
+	EventCreated, EventCloned, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
-	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkRemoved, EventBookmarkLost, EventArchiveGap, EventBackupDiffers, EventBackupMended,
+	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventSnapshotGone, EventSnapshotRemoved, EventSnapshotLost, EventArchiveGap, EventBackupDiffers, EventBackupMended,
 	EventActivated, EventSuperseded, EventRestoreJobOver,
 	EventSettings, EventCameBackEmpty, EventClockWrong, EventClockRight,
 	EventDiskFailed, EventDiskBack, EventRebuild, EventFileMissing, EventFileSaved,

@@ -99,7 +99,7 @@ func Example_volume() {
 
 // A server's refusal is a CommandError that includes advice.
 func ExampleCommandError() {
-	server := refuses(`{"error":"the majority would not follow","next":"add --force","code":"refused"}`)
+	server := refuses(`{"error":"the majority would not follow","next":"add --no-majority","code":"refused"}`)
 	defer server.Close()
 	c := client.New(client.Addr(strings.TrimPrefix(server.URL, "http://")))
 	defer c.Close()
@@ -112,7 +112,7 @@ func ExampleCommandError() {
 	}
 	// Output:
 	// the majority would not follow
-	// next: add --force
+	// next: add --no-majority
 }
 
 // answers stands in for a server in the examples.
@@ -134,9 +134,9 @@ func refuses(answer string) *httptest.Server {
 // servers stands in for two servers: where they take commands, and their NBD addresses.
 func servers() (admin client.Addr, doors []client.Addr, stop func()) {
 	commands := answers(map[string]string{
-		"POST /v1/volumes/vol0/create": `{"volume":"vol0","size_bytes":1048576,"servers":["a","b"]}`,
-		"GET /v1/status":               `{"volumes":[{"name":"vol0","state":"healthy"}]}`,
-		"POST /v1/volumes/vol0/remove": `{"volume":"vol0","kept_seconds":86400}`,
+		"PUT /v1/volumes/vol0":    `{"name":"vol0","size_bytes":1048576,"servers":["a","b"]}`,
+		"GET /v1/status":          `{"volumes":[{"name":"vol0","state":"healthy"}]}`,
+		"DELETE /v1/volumes/vol0": `{"volume":"vol0","kept_seconds":86400}`,
 	})
 	var all sync.WaitGroup
 	data := newStore()

@@ -18,7 +18,7 @@ type ExportName struct {
 	Takeover bool   // takeover: take the volume from the identity that holds it
 	ReadOnly bool   // readonly: never write
 	Stale    bool   // stale=ok: read-only, answered at once from this server's copy, which may lag
-	At       string // at=NAME: read-only, the volume's content at a snapshot (BookmarkList.Find)
+	At       string // at=NAME: read-only, the volume's content at a snapshot (VolumeSnapshots.Find)
 	ID       string // id=UUID: refuse if the name belongs to another volume
 	Servers  bool   // servers: NBD_OPT_INFO describes the export with a Directory
 	// Queues (queues=N) says that this is one of N connections of Linux's NBD driver, which share one token. The server
@@ -26,8 +26,7 @@ type ExportName struct {
 	Queues int `json:"-"`
 
 	// Backup (backup) opens a state from the server's archive, read-only: the state At, or else the newest. Volume is
-	// then the name that the archived volume had at that time, or its id. Servers before release 0.5.0 refuse this
-	// option.
+	// then the name that the archived volume had at that time, or its id.
 	Backup bool `json:"-"`
 	// AsOf (as_of=TIME) goes with Backup, and reads a bucket with versioning as it was at that time.
 	AsOf string `json:"-"`

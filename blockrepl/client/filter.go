@@ -20,7 +20,7 @@ type Filter struct {
 // Check returns an error for an unknown state or a malformed pattern.
 func (f Filter) Check() error {
 	states := []string{Unhealthy}
-	for _, s := range statesWorstFirst {
+	for _, s := range VolumeStates {
 		states = append(states, string(s))
 	}
 	if f.State != "" && !slices.Contains(states, f.State) {

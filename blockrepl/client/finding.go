@@ -16,6 +16,8 @@ type Finding struct {
 	Local    bool        `json:"local,omitempty"`  // the finding concerns one server's own disks or clients
 	Text     string      `json:"text"`             // what was observed; the wording may change
 	Next     Advice      `json:"next,omitzero"`    // what to do about it
+	// OnlyOn, for missing snapshots, lists the servers that have or may have the only content of one.
+	OnlyOn []string `json:"only_on,omitempty"`
 }
 
 // FindingKind says what was found, such as "archive-late". docs/watch/findings.md lists the kinds. Later releases may add
@@ -58,6 +60,9 @@ type Advice struct {
 	Text  string       `json:"text"`
 	Steps []AdviceStep `json:"steps,omitempty"` // the operations that Text advises, in its order
 }
+
+// String returns a.Text, so that a message can include advice with the verb %v.
+func (a Advice) String() string { return a.Text }
 
 // AdviceStep is an operation with its arguments.
 type AdviceStep struct {

@@ -32,8 +32,8 @@ type CopyMove struct {
 	// LeftSeconds is the time until heal_after runs out or, for a running move in a MoveReport, until its
 	// copying ends. It is 0 if unknown.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
-	// Advice is Next with its operations. It may be absent, and servers of 0.5.0 never send it.
-	Advice *Advice `json:"advice,omitempty"`
+	// Advice is Next with its operations.
+	Advice Advice `json:"advice,omitzero"`
 }
 
 // MoveState is how far a CopyMove has progressed.
@@ -93,24 +93,11 @@ func (c *Client) DrainDisk(ctx context.Context, q DiskDrainRequest) (MoveReport,
 	return post[MoveReport](ctx, c, "/v1/drain-disk", q)
 }
 
-// DiskUpgradeRequest is the body of POST /v1/upgrade-disks.
-type DiskUpgradeRequest struct {
-	Server string `json:"server,omitempty"`  // the server's id; "" means all servers
-	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
-}
-
-// UpgradeDisks starts moving the logs, snapshots and checksums of copies from the data directory to the disks of their
-// images, and returns without waiting. Release 0.5.0 cannot open an upgraded server's data. The report lists the copies
-// that have yet to move, so a later dry run shows the progress.
-func (c *Client) UpgradeDisks(ctx context.Context, q DiskUpgradeRequest) (MoveReport, error) {
-	return post[MoveReport](ctx, c, "/v1/upgrade-disks", q)
-}
-
-// HealRequest is the body of POST /v1/heal.
+// HealRequest is the body of POST /v1/heals.
 type HealRequest struct {
 	Servers    []string `json:"servers,omitempty"`     // the servers to replace; empty means all that are away
 	AllVolumes bool     `json:"all_volumes,omitempty"` // also heal the volumes that have heal_after off
-	DryRun     bool     `json:"dry_run,omitempty"`     // run the checks and change nothing; servers of 0.3.0 reject it
+	DryRun     bool     `json:"dry_run,omitempty"`     // run the checks and change nothing
 }
 
 // HealReport is the response to a HealRequest.
@@ -124,7 +111,7 @@ type HealReport struct {
 // Heal starts replacing absent servers immediately, even after a mass outage. It returns without waiting for the new
 // copies.
 func (c *Client) Heal(ctx context.Context, q HealRequest) (HealReport, error) {
-	return post[HealReport](ctx, c, "/v1/heal", q)
+	return Reported(post[HealReport](ctx, c, "/v1/heals", q))
 }
 
 // LevelRequest is the body of POST /v1/level.

@@ -63,7 +63,7 @@ type RecoverRequest struct {
 	// From is the FoundImage.Path of the image to use. By default it is the newest one of the volume.
 	From       string `json:"from,omitempty"`
 	NoMajority bool   `json:"no_majority,omitempty"` // proceed although servers do not answer
-	// AcceptLoss allows an image with StandingPartial, and gives up any copy of the volume that still has its journal.
+	// AcceptLoss allows an image that may lack writes or snapshots, and gives up any copy of the volume that still has its journal.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"` // run the checks, and change nothing
 }

@@ -17,7 +17,7 @@ func (c *Client) PostAsGateway(ctx context.Context, path string, request, answer
 	}
 	body, err := c.open(ctx, http.MethodPost, path, bytes.NewReader(text))
 	if err != nil {
-		return explainNoRoute(err, lacksShares)
+		return err
 	}
 	defer body.Close()
 	return c.decode(path, body, answer)

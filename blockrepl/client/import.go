@@ -36,22 +36,15 @@ const (
 
 // ImportReport is the response to an import. The server sends it once all the data is durable.
 type ImportReport struct {
-	WrittenBytes int64 `json:"written_bytes"` // how much data the request has written
+	WrittenBytes int64  `json:"written_bytes"`     // how much data the request has written
+	Receipt      string `json:"receipt,omitempty"` // the end of the import needs it, so that it cannot follow data that has failed
 }
+
+// ImportReceipt returns the ImportReport.Receipt for the volume with that uuid.
+func ImportReceipt(uuid string) string { return "filled-" + uuid }
 
 // pieces marks a request body as import data, so that Client.open sends it as ImportMediaType and not as JSON.
 type pieces struct{ io.ReadCloser }
-
-// CheckImport returns an error if the server does not support Import, as servers of release 0.3.0 do not.
-func (c *Client) CheckImport(ctx context.Context) error {
-	direct := *c
-	direct.Server = ""
-	_, err := get[struct{}](ctx, &direct, ImportPath)
-	if lacksRoute(err) {
-		return &CommandError{Text: "the server runs an older version, which cannot import", Next: "upgrade it, or ask another", Code: CodeRefused}
-	}
-	return err
-}
 
 // Import calls fill, and writes all the data that fill passes to put into the volume with the given uuid. The volume's
 // name must end in PartialSuffix. The server need not have a copy of the volume. Unlike a Disk, Import needs no access
@@ -60,8 +53,8 @@ func (c *Client) Import(ctx context.Context, volume, uuid string, fill func(put 
 	return c.sendImport(ctx, url.Values{"volume": {volume}, UUIDParameter: {uuid}}, fill)
 }
 
-// ImportReserving is like Import, but the volume's servers first reserve the space for dataBytes, and later for any data
-// beyond that. It fails if a server lacks the space. dataBytes may be 0. Servers of release 0.5.0 reserve nothing.
+// ImportReserving is like Import, but the volume's servers first reserve the space for dataBytes, and later for any
+// data beyond that. It fails if a server lacks the space. dataBytes may be 0.
 func (c *Client) ImportReserving(ctx context.Context, volume, uuid string, dataBytes int64, fill func(put func(off int64, data []byte) error) error) (ImportReport, error) {
 	return c.sendImport(ctx, url.Values{"volume": {volume}, UUIDParameter: {uuid}, "reserve_bytes": {strconv.FormatInt(dataBytes, 10)}}, fill)
 }

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"strings"
 	"time"
 )
 
@@ -22,15 +21,6 @@ type IssuedCertificate struct {
 	Archived bool `json:"archived,omitempty"`
 }
 
-// Text describes the certificate in words, as in "operator ann in shop, until 2031-01-31".
-func (c *IssuedCertificate) Text() string {
-	text := c.Role + " " + c.Name
-	if len(c.Projects) > 0 {
-		text += " in " + strings.Join(c.Projects, ",")
-	}
-	return text + ", until " + c.Ends.UTC().Format(time.DateOnly)
-}
-
 // IssuedList says who has which certificate.
 type IssuedList struct {
 	Certificates []IssuedCertificate `json:"certificates"`         // sorted by name, and then by the time of issue
@@ -46,15 +36,10 @@ type RegisterRequest struct {
 
 // IssuedCertificates returns the certificates that the cluster knows.
 func (c *Client) IssuedCertificates(ctx context.Context) (IssuedList, error) {
-	list, err := get[IssuedList](ctx, c, IssuedPath)
-	if lacksTeamRoute(err) {
-		err = &CommandError{Text: "the server runs an older version, which keeps no list of certificates", Next: "upgrade it, or ask another", Code: CodeRefused}
-	}
-	return list, err
+	return get[IssuedList](ctx, c, IssuedPath)
 }
 
 // RegisterCertificate adds a certificate to the cluster's list. It may be repeated.
 func (c *Client) RegisterCertificate(ctx context.Context, q RegisterRequest) (IssuedCertificate, error) {
-	r, err := post[IssuedCertificate](ctx, c, IssuedPath, q)
-	return r, explainNoRoute(err, "keeps no list of certificates")
+	return post[IssuedCertificate](ctx, c, IssuedPath, q)
 }

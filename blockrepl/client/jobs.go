@@ -2,9 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"time"
 )
 
 // JobList is the answer to GET /v1/jobs, and the output of `blockrepl jobs --json`.
@@ -13,9 +10,6 @@ type JobList struct {
 	// Unlisted holds the reason for each server whose jobs are missing.
 	Unlisted map[string]string `json:"unlisted"`
 }
-
-// ErrNoJobs is the entry in JobList.Unlisted for a server of release 0.3.0, which cannot list its jobs.
-var ErrNoJobs = errors.New("the server runs an older version, which cannot list jobs; upgrade it")
 
 // Add appends the jobs of a server, or notes why they are missing.
 func (l *JobList) Add(server string, jobs []Job, err error) {
@@ -62,14 +56,6 @@ const (
 	JobWaiting JobState = "waiting" // the job waits for its next try, or until its obstacle is gone
 )
 
-// Progress formats how far the job is, such as "37 %". It returns "" for a job that does not report progress.
-func (j *Job) Progress() string {
-	if j.TotalBytes <= 0 {
-		return ""
-	}
-	return fmt.Sprintf("%d %%", int(100*float64(j.DoneBytes)/float64(j.TotalBytes)))
-}
-
 // Jobs returns the jobs of all servers, or only those of c.Server. If all is set, it includes the housekeeping jobs
 // that neither fail nor hang.
 func (c *Client) Jobs(ctx context.Context, all bool) (JobList, error) {
@@ -77,21 +63,5 @@ func (c *Client) Jobs(ctx context.Context, all bool) (JobList, error) {
 	if all {
 		path += "?all"
 	}
-	list, err := get[JobList](ctx, c, path)
-	if !lacksRoute(err) {
-		return list, err
-	}
-	// This server runs release 0.3.0 and cannot list jobs. Its event log still names the other servers, and it can
-	// forward the request to each.
-	log, err := c.EventLog(ctx, EventQuery{Since: time.Now()})
-	for _, s := range log.Servers {
-		there := *c
-		there.Server = s.Server
-		own, err := get[JobList](ctx, &there, path)
-		if lacksRoute(err) {
-			err = ErrNoJobs
-		}
-		list.Add(s.Server, own.Jobs, err)
-	}
-	return list, err
+	return get[JobList](ctx, c, path)
 }

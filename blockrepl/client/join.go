@@ -89,8 +89,8 @@ type InviteRequest struct {
 	Keys         string `json:"keys"`
 	Proof        []byte `json:"proof"`         // what the server checks the secret of the joining server against
 	ValidSeconds int64  `json:"valid_seconds"` // for how long the invitation can be used
-	// Force lets the server join although no majority of the servers answers.
-	Force bool `json:"force,omitempty"`
+	// NoMajority lets the server join although no majority of the servers answers.
+	NoMajority bool `json:"no_majority,omitempty"`
 }
 
 // InviteReport holds the address that the new server must contact.
@@ -103,11 +103,9 @@ func (c *Client) Invite(ctx context.Context, q InviteRequest) (InviteReport, err
 	return post[InviteReport](ctx, c, "/v1/invite", q)
 }
 
-// PlanInvite is the dry run of Invite. It has a route of its own, because a server of release 0.3.0 would ignore a
-// dry_run field and issue the invitation.
+// PlanInvite is the dry run of Invite.
 func (c *Client) PlanInvite(ctx context.Context, q InviteRequest) (InviteReport, error) {
-	r, err := post[InviteReport](ctx, c, PlanInvitePath, q)
-	return r, explainNoRoute(err, "has no dry run for this command")
+	return post[InviteReport](ctx, c, PlanInvitePath, q)
 }
 
 // The endpoints of PlanInvite and PlanJoin.
@@ -155,8 +153,7 @@ func Join(ctx context.Context, addr Addr, t JoinToken) (JoinReport, error) {
 
 // PlanJoin is the dry run of Join. The token stays valid, and the report has no keys.
 func PlanJoin(ctx context.Context, addr Addr, t JoinToken) (JoinReport, error) {
-	r, err := join(ctx, addr, t, PlanJoinPath)
-	return r, explainNoRoute(err, "has no dry run for this command")
+	return join(ctx, addr, t, PlanJoinPath)
 }
 
 func join(ctx context.Context, addr Addr, t JoinToken, path string) (JoinReport, error) {
@@ -195,14 +192,11 @@ func (t JoinToken) verify(chain []*x509.Certificate) error {
 // RetireRequest is the body of POST /v1/retire.
 type RetireRequest struct {
 	Server string `json:"server"` // required: the server's id
-	// Force proceeds even if no majority of the servers answers, or if the server to retire is a member of an
-	// unreachable volume or has the last copy of a removed volume.
-	Force bool `json:"force,omitempty"`
-	// NoMajority skips only the check for a majority, and AcceptLoss only the checks for lost data; Force skips all.
-	// Servers of release 0.3.0 reject these fields.
+	// NoMajority proceeds even if no majority of the servers answers, and AcceptLoss even if the server to retire is a
+	// member of an unreachable volume, or has the last copy of a removed volume or of a named snapshot.
 	NoMajority bool `json:"no_majority,omitempty"`
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
+	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing
 }
 
 // RetireReport confirms that the server has left the cluster.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 	"weak"
 )
 
@@ -15,6 +16,8 @@ type KeptVolume struct {
 	UUID        string `json:"uuid"`         // the volume's uuid, which a rename does not change
 	SizeBytes   int64  `json:"size_bytes"`   // the volume's size
 	KeptSeconds int64  `json:"kept_seconds"` // remaining retention
+	// Removed is when the volume or the copy was removed. It is zero if no server has reported that.
+	Removed time.Time `json:"removed,omitzero"`
 	// Copy marks a former member's leftover copy. It is outdated, and cannot be restored.
 	Copy bool `json:"copy,omitempty"`
 	// Project is the name of the project that had the volume, or "".

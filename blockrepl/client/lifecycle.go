@@ -1,14 +1,16 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"net/http"
 	"net/url"
 )
 
 // Creating, listing, renaming and removing volumes. Any server accepts these requests, even if it is not a
 // member of the volume.
 
-// CreateRequest is the body of POST /v1/volumes/{name}/create.
+// CreateRequest describes a new volume.
 type CreateRequest struct {
 	SizeBytes int64 `json:"size_bytes"` // required: the volume's size
 	// Servers lists the servers that get a copy; the first is the initial master. If it is empty, the cluster chooses
@@ -24,8 +26,6 @@ type CreateRequest struct {
 	HistorySeconds int64  `json:"history_seconds,omitempty"`
 	Shared         bool   `json:"shared,omitempty"` // several clients may write at the same time
 	Image          string `json:"image,omitempty"`  // the same path on every server; "": below its data directory
-	// Force proceeds even if a server lacks the disk space for the full size, or without a majority of the cluster's servers.
-	Force bool `json:"force,omitempty"`
 	// Copies, Tags and Apart guide the choice of servers if Servers is empty; see Placement. The default is three
 	// copies. Two copies get a witness.
 	Copies int      `json:"copies,omitempty"`
@@ -40,13 +40,13 @@ type CreateRequest struct {
 	// Follow says what moves to the server of the volume's only writer: "master", "copy" (the master and a copy) or
 	// "off". The default is master if Servers is empty, and otherwise off.
 	Follow string `json:"follow,omitempty"`
-	// Bookmarks is the schedule of snapshots, such as "hourly:24,daily:7". IOPS and BandwidthBytes limit the requests
+	// Snapshots is the schedule of snapshots, such as "hourly:24,daily:7". IOPS and BandwidthBytes limit the requests
 	// and the bytes per second of all clients together.
-	Bookmarks      string `json:"bookmarks,omitempty"`
+	Snapshots      string `json:"bookmarks,omitempty"`
 	IOPS           int64  `json:"iops,omitempty"`
 	BandwidthBytes int64  `json:"bandwidth_bytes,omitempty"`
 	// ScrubEverySeconds is the interval between checks of all data, Backup says whether the volume is archived, and
-	// Label says what the volume is for. Servers of 0.3.0 reject these fields.
+	// Label says what the volume is for.
 	ScrubEverySeconds *int64 `json:"scrub_every_seconds,omitempty"`
 	Backup            *bool  `json:"backup,omitempty"`
 	Label             string `json:"label,omitempty"`
@@ -54,12 +54,11 @@ type CreateRequest struct {
 	// and blocks that it can share with the source need no free space.
 	CloneOf string `json:"clone_of,omitempty"`
 	// DataBytes, unless it is 0, is the free space that each copy needs, instead of SizeBytes. It is for a thin volume
-	// whose amount of data is known; see FromArchiveReport.DataBytes. Servers of release 0.4.0 reject this field.
+	// whose amount of data is known; see FromArchiveReport.DataBytes.
 	DataBytes int64 `json:"data_bytes,omitempty"`
 	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
-	// IgnoreSpace skips only the check for space, and NoMajority only the check for a majority; Force skips both.
-	// Servers of release 0.3.0 reject these fields.
+	// IgnoreSpace skips the check for space, and NoMajority the check for a majority of the servers.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"`
 }
@@ -101,17 +100,20 @@ func DegradedBy(absent []string) Degraded {
 
 // Create creates a volume and returns once clients can use it. A refusal leaves nothing behind on any server.
 func (c *Client) Create(ctx context.Context, volume string, q CreateRequest) (CreateReport, error) {
-	return command[CreateReport](ctx, c, volume, "create", q)
+	f := ChangeFlags{DryRun: q.DryRun, IgnoreSpace: q.IgnoreSpace, NoMajority: q.NoMajority}
+	q.DryRun, q.IgnoreSpace, q.NoMajority = false, false, false
+	r, err := c.changeVolume(ctx, http.MethodPut, volume, q, f)
+	return *cmp.Or(r.Created, &CreateReport{Volume: r.Name, UUID: r.UUID, SizeBytes: orZero(r.SizeBytes),
+		Servers: r.Servers, Witnesses: r.Witnesses, Async: r.Async, OnDegraded: orZero(r.OnDegraded)}), err
 }
 
-// RenameRequest is the body of POST /v1/volumes/{name}/rename.
+// RenameRequest gives a volume another name.
 type RenameRequest struct {
 	To string `json:"to"` // required: the new name
-	// Force proceeds without a majority of the cluster's servers.
-	Force  bool `json:"force,omitempty"`
-	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
-	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access. Servers
-	// before 0.6.0 reject this field.
+	// NoMajority proceeds without a majority of the cluster's servers. Only servers send it to each other in a body.
+	NoMajority bool `json:"force,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing
+	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access.
 	KeepShares bool `json:"keep_shares,omitempty"`
 }
 
@@ -124,23 +126,25 @@ type RenameReport struct {
 
 // Rename renames a volume without interrupting attached clients.
 func (c *Client) Rename(ctx context.Context, volume string, q RenameRequest) (RenameReport, error) {
-	return command[RenameReport](ctx, c, volume, "rename", q)
+	f := ChangeFlags{DryRun: q.DryRun, NoMajority: q.NoMajority, KeepShares: q.KeepShares}
+	r, err := c.changeVolume(ctx, http.MethodPatch, volume, VolumeResource{Name: q.To}, f)
+	return *cmp.Or(r.Renamed, &RenameReport{Volume: r.Name, OldNames: []string{}}), err
 }
 
-// RemoveRequest is the body of POST /v1/volumes/{name}/remove.
+// RemoveRequest removes a volume, or a copy of it.
 type RemoveRequest struct {
-	// Force disconnects attached clients instead of refusing. It also proceeds without a majority of the cluster's
-	// servers, and gives up a volume whose servers do not answer.
-	Force bool `json:"force,omitempty"`
 	// Copy removes only the server's leftover copy of a volume that it has left. It is refused while the
 	// server is a member.
-	Copy bool `json:"copy,omitempty"`
-	// Disconnect, NoMajority and AcceptLoss each allow one of the three things that Force allows, in that order.
-	// Servers of release 0.3.0 reject these fields.
-	Disconnect bool `json:"disconnect,omitempty"`
-	NoMajority bool `json:"no_majority,omitempty"`
+	Copy       bool `json:"copy,omitempty"`
+	Disconnect bool `json:"disconnect,omitempty"`  // disconnect the attached clients instead of refusing
+	NoMajority bool `json:"no_majority,omitempty"` // proceed without a majority, and give up a volume whose servers do not answer
+	DryRun     bool `json:"dry_run,omitempty"`     // run the checks and change nothing
+	// AcceptLoss allows a removal that takes held snapshots along, that cannot be undone, or that deletes the snapshots
+	// of a removed volume. For an admin, it also deletes a former copy although the volume still needs its data.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
+	// AsPlatform passes on a user's order to Kubernetes, Docker or Proxmox. It accepts the loss of the volume and of that
+	// platform's snapshots, but not of a snapshot that a person holds, or has named and could not get back.
+	AsPlatform bool `json:"as_platform,omitempty"`
 }
 
 // RemoveReport is the response to a RemoveRequest.
@@ -152,21 +156,22 @@ type RemoveReport struct {
 	Warning string `json:"warning,omitempty"`
 }
 
-// Remove takes a volume out of service.
+// Remove takes a volume out of service. It deletes NAME~UUID for good. See LossOf for the refusals that AcceptLoss lifts.
 func (c *Client) Remove(ctx context.Context, volume string, q RemoveRequest) (RemoveReport, error) {
-	return command[RemoveReport](ctx, c, volume, "remove", q)
+	query := flags(map[string]bool{"accept_loss": q.AcceptLoss, "for_good": !ValidName(volume), "copy": q.Copy, "as_platform": q.AsPlatform,
+		"disconnect": q.Disconnect, "no_majority": q.NoMajority, "dry_run": q.DryRun})
+	return send[RemoveReport](ctx, c, http.MethodDelete, volumeResourcePath(volume)+query, nil)
 }
 
 // RestoreRequest is the body of POST /v1/volumes/{name}/restore.
 type RestoreRequest struct {
-	Force  bool `json:"force,omitempty"`   // proceed without a majority of the cluster's servers
-	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
+	NoMajority bool `json:"no_majority,omitempty"` // proceed without a majority of the cluster's servers
+	DryRun     bool `json:"dry_run,omitempty"`     // run the checks and change nothing
 }
 
 // RestoreReport is the response to a RestoreRequest.
 type RestoreReport struct {
-	Volume string `json:"volume"`          // the volume's name
-	Waits  string `json:"waits,omitempty"` // why clients cannot use the volume yet, or ""
+	Volume string `json:"volume"` // the volume's name
 	// Warning names a disk that is heavily overcommitted, or is "".
 	Warning string `json:"warning,omitempty"`
 }
@@ -198,11 +203,14 @@ type VolumeLine struct {
 	InSync    []string    `json:"in_sync"`         // the servers whose copies have every completed write
 	Members   []string    `json:"members"`         // the ids of the volume's servers
 	Label     string      `json:"label,omitempty"` // a text that says what the volume is for
+	// UsedBytes is the disk space of the largest copy in sync, without its snapshots and its journal. It is absent if no
+	// such copy answers, or if the volume has the option "image".
+	UsedBytes *int64 `json:"used_bytes,omitempty"`
 	// Claim is a note from which an orchestrator's driver, such as the CSI driver, rebuilds its objects for the volume:
 	// at most 512 bytes of printable ASCII without spaces. Restored volumes and standbys inherit the note, and clones
 	// do not.
 	Claim string `json:"claim,omitempty"`
-	// Standby is "" unless the volume is a standby, or is superseded. Servers before 0.5.0 leave it out.
+	// Standby is "" unless the volume is a standby, or is superseded.
 	Standby StandbyState `json:"standby,omitempty"`
 	// Project is the name of the project that the volume belongs to, or "".
 	Project string `json:"project,omitempty"`

@@ -13,9 +13,6 @@ type LimitStatus struct {
 	// their total delay.
 	Waits       uint64  `json:"waits"`
 	WaitSeconds float64 `json:"wait_seconds"`
-	// Unenforced lists the servers that are too old to enforce the limits. Only a server of release 0.3.0 with older
-	// peers sets it.
-	Unenforced []string `json:"unenforced,omitempty"`
 }
 
 // Reached returns the rate limits that are delaying requests now. It returns 0 for a limit that is not.

@@ -14,7 +14,3 @@ func ValidName(s string) bool {
 	}
 	return true
 }
-
-// ReservedNames are subcommands that appear on the command line where a volume's name could. The command line and the
-// web pages reject them as names for new volumes.
-var ReservedNames = []string{"list", "remove"}

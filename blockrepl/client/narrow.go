@@ -9,8 +9,7 @@ import (
 )
 
 // This file has the requests whose cost does not grow with the cluster: those about named volumes, and those for one
-// page of the volume list. A server of release 0.4.0 ignores their parameters and answers about all volumes, so the
-// client filters the answer too.
+// page of the volume list.
 
 // The parameters of GET /v1/status?cluster and GET /v1/volumes that narrow the answer.
 const (
@@ -68,7 +67,7 @@ type ListQuery struct {
 	// After is VolumeList.Next of the previous page, or "" for the first page. A UUID is valid too.
 	After string
 	// Limit is the size of the page, removed volumes included; 0 means PageMax. Volumes that are being created may be
-	// listed in addition. A server of release 0.4.0 sends all volumes in one page.
+	// listed in addition.
 	Limit int
 }
 

@@ -134,8 +134,7 @@ func start(name string) string { return strings.ToValidUTF8(name[:min(len(name),
 // exportName returns the export name for a new connection. Tenure.Connect adds a writer's token and related options
 // later.
 func (s *session) exportName() ExportName {
-	id := s.known.ID(s.failover.server(), s.given) // no lock is needed, because only session.run, the caller, changes the server
-	return ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, Backup: s.as.Backup, At: s.moment(), ID: id}
+	return ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, Backup: s.as.Backup, At: s.moment(), ID: s.known.ID()}
 }
 
 // moment returns the value of ExportName.At for a new connection. For an open backup it is the exact moment that the

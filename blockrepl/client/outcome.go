@@ -24,7 +24,7 @@ const (
 )
 
 // OutcomeOf returns the outcome of a command that ended with err. If err wraps several errors, an unknown outcome
-// outranks an incomplete one, and both outrank a refusal. A server's error counts by its code; see also CauseUnclassified.
+// outranks an incomplete one, and both outrank a refusal. A server's error counts by its code.
 //
 // An error of another package declares its outcome by a method OutcomeUnknown() bool or Incomplete() bool.
 func OutcomeOf(err error) Outcome {
@@ -66,7 +66,7 @@ func OutcomeOf(err error) Outcome {
 }
 
 // IsRefusal reports whether a command that ended with err has certainly changed nothing. After any other error, the
-// caller must expect that the command has taken effect. The exception is a refusal with CauseUnclassified, which is not certain.
+// caller must expect that the command has taken effect.
 func IsRefusal(err error) bool { return OutcomeOf(err) == OutcomeRefused }
 
 // Code returns the CommandError.Code that stands for the outcome, or "" for OutcomeDone.

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"net/http"
 	"net/url"
 	"strings"
 )
@@ -16,9 +17,9 @@ type Project struct {
 	Patterns []string     `json:"patterns"` // names of volumes, in which * stands for any characters and ? for one
 	Quota    ProjectQuota `json:"quota"`    // the project's limits
 	Use      ProjectUse   `json:"use"`      // what counts against those limits now
-	// Retained is the disk space that the project takes beside its volumes. Servers before 0.6.0 leave it out.
+	// Retained is the disk space that the project takes beside its volumes.
 	Retained ProjectRetained `json:"retained,omitzero"`
-	// Archived is the space that the project's backups take. Servers before 0.6.0 leave it out.
+	// Archived is the space that the project's backups take.
 	Archived ProjectArchived `json:"archived,omitzero"`
 }
 
@@ -115,7 +116,7 @@ type ProjectVolume struct {
 	Snapshots int64  `json:"snapshots"`  // how many of its snapshots count against the quota
 }
 
-// ProjectRequest is the body of POST /v1/projects/{project}/create and /set. A field that is left out stays as it is,
+// ProjectRequest creates or changes a project. A field that is left out stays as it is,
 // and a limit of 0 means no limit.
 type ProjectRequest struct {
 	Patterns       []string `json:"patterns,omitempty"`        // replaces all patterns
@@ -128,14 +129,15 @@ type ProjectRequest struct {
 	ID         string `json:"id,omitempty"`
 	NoMajority bool   `json:"no_majority,omitempty"` // proceed without a majority of the servers
 	DryRun     bool   `json:"dry_run,omitempty"`     // run the checks, and change nothing
-	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access. Servers
-	// before 0.6.0 reject this field.
+	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access.
 	KeepShares bool `json:"keep_shares,omitempty"`
-	// RetainedBytes bounds the project's snapshots, history and removed volumes on each server. 0 lifts the bound, and -1
-	// sets the default. Servers before 0.6.0 reject this field.
+	// RetainedBytes bounds the project's snapshots, history and removed volumes on each server. 0 lifts the bound, and
+	// -1 sets the default.
 	RetainedBytes *int64 `json:"retained_bytes,omitempty"`
-	// ArchivedBytes bounds the project's backups in the archive. 0 lifts the bound. Servers before 0.6.0 reject this field.
+	// ArchivedBytes bounds the project's backups in the archive. 0 lifts the bound.
 	ArchivedBytes *int64 `json:"archived_bytes,omitempty"`
+	// AcceptLoss allows a lower bound that the project's history or removed volumes no longer fit into.
+	AcceptLoss bool `json:"accept_loss,omitempty"`
 }
 
 // AppliedTo returns quota with the limits that the request sets.
@@ -144,14 +146,13 @@ func (q *ProjectRequest) AppliedTo(quota ProjectQuota) ProjectQuota {
 		Snapshots: *cmp.Or(q.Snapshots, &quota.Snapshots), IOPS: *cmp.Or(q.IOPS, &quota.IOPS), BandwidthBytes: *cmp.Or(q.BandwidthBytes, &quota.BandwidthBytes)}
 }
 
-// RemoveProjectRequest is the body of POST /v1/projects/{project}/remove.
+// RemoveProjectRequest has the flags of DeleteProject.
 type RemoveProjectRequest struct {
 	// KeepVolumes removes a project that has volumes. They stay, and belong to no project.
 	KeepVolumes bool `json:"keep_volumes,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
 	DryRun      bool `json:"dry_run,omitempty"`     // run the checks, and change nothing
-	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access. Servers
-	// before 0.6.0 reject this field.
+	// KeepShares lets a volume leave its project although it has a share, whose clients keep their access.
 	KeepShares bool `json:"keep_shares,omitempty"`
 }
 
@@ -175,17 +176,18 @@ func (c *Client) Project(ctx context.Context, name string) (ProjectDetail, error
 
 // CreateProject creates a project. The volumes whose names match its patterns belong to it at once.
 func (c *Client) CreateProject(ctx context.Context, name string, q ProjectRequest) (ProjectReport, error) {
-	return post[ProjectReport](ctx, c, projectPath(name)+"/create", q)
+	return c.writeProject(ctx, http.MethodPut, name, &q)
 }
 
 // SetProject changes a project's patterns or quota. A quota may be set below the project's use.
 func (c *Client) SetProject(ctx context.Context, name string, q ProjectRequest) (ProjectReport, error) {
-	return post[ProjectReport](ctx, c, projectPath(name)+"/set", q)
+	return c.writeProject(ctx, http.MethodPatch, name, &q)
 }
 
-// RemoveProject removes a project. It removes no volume and no backup.
-func (c *Client) RemoveProject(ctx context.Context, name string, q RemoveProjectRequest) (ProjectReport, error) {
-	return post[ProjectReport](ctx, c, projectPath(name)+"/remove", q)
+func (c *Client) writeProject(ctx context.Context, method, name string, q *ProjectRequest) (ProjectReport, error) {
+	quota := ProjectQuotaSpec{q.SizeBytes, q.Volumes, q.Snapshots, q.IOPS, q.BandwidthBytes, q.RetainedBytes, q.ArchivedBytes}
+	f := ProjectFlags{NoMajority: q.NoMajority, DryRun: q.DryRun, KeepShares: q.KeepShares, AcceptLoss: q.AcceptLoss}
+	return send[ProjectReport](ctx, c, method, f.path(name), ProjectSpec{ID: q.ID, Patterns: q.Patterns, Quota: quota})
 }
 
 func projectPath(name string) string { return "/v1/projects/" + url.PathEscape(name) }

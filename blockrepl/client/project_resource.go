@@ -19,6 +19,8 @@ type ProjectSpec struct {
 	Archived   *ProjectArchived `json:"archived,omitempty"`   // read-only, and ignored
 	Volumes    []ProjectVolume  `json:"volumes,omitempty"`    // read-only, and ignored
 	Incomplete string           `json:"incomplete,omitempty"` // read-only, and ignored
+	Entered    []string         `json:"entered,omitempty"`    // read-only, and ignored
+	Left       []string         `json:"left,omitempty"`       // read-only, and ignored
 }
 
 // ProjectQuotaSpec sets some limits of a ProjectQuota. 0 lifts a limit.
@@ -37,9 +39,13 @@ type ProjectQuotaSpec struct {
 type ProjectFlags struct {
 	NoMajority bool // proceed without a majority of the servers
 	DryRun     bool // run the checks, and change nothing
+	KeepShares bool // PatchProject: a volume may leave the project although it has a share
+	AcceptLoss bool // PatchProject: as in ProjectRequest
 }
 
-const lacksProjectResource = "has no PUT, PATCH or DELETE for projects"
+func (f ProjectFlags) path(name string) string {
+	return projectPath(name) + flags(map[string]bool{"no_majority": f.NoMajority, "dry_run": f.DryRun, "keep_shares": f.KeepShares, "accept_loss": f.AcceptLoss})
+}
 
 // GetProject returns a project. Unlike Project, it fails with CauseUnavailable if the server may have missed changes.
 func (c *Client) GetProject(ctx context.Context, name string) (Project, error) {
@@ -56,23 +62,16 @@ func errOutdated(what, why string) error {
 
 // PutProject creates a project. It fails with CauseExists if the name is taken.
 func (c *Client) PutProject(ctx context.Context, name string, spec ProjectSpec, f ProjectFlags) (Project, error) {
-	return c.writeProject(ctx, http.MethodPut, name, spec, f)
+	return send[Project](ctx, c, http.MethodPut, f.path(name), spec)
 }
 
 // PatchProject changes the patterns and the limits that spec has.
 func (c *Client) PatchProject(ctx context.Context, name string, spec ProjectSpec, f ProjectFlags) (Project, error) {
-	return c.writeProject(ctx, http.MethodPatch, name, spec, f)
-}
-
-func (c *Client) writeProject(ctx context.Context, method, name string, spec ProjectSpec, f ProjectFlags) (Project, error) {
-	query := flags(map[string]bool{"no_majority": f.NoMajority, "dry_run": f.DryRun})
-	p, err := send[Project](ctx, c, method, projectPath(name)+query, spec)
-	return p, explainNoRoute(err, lacksProjectResource)
+	return send[Project](ctx, c, http.MethodPatch, f.path(name), spec)
 }
 
 // DeleteProject removes a project. Without KeepVolumes, it fails with CauseInUse while the project has volumes.
 func (c *Client) DeleteProject(ctx context.Context, name string, q RemoveProjectRequest) (ProjectReport, error) {
 	query := flags(map[string]bool{"keep_volumes": q.KeepVolumes, "keep_shares": q.KeepShares, "no_majority": q.NoMajority, "dry_run": q.DryRun})
-	report, err := send[ProjectReport](ctx, c, http.MethodDelete, projectPath(name)+query, nil)
-	return report, explainNoRoute(err, lacksProjectResource)
+	return send[ProjectReport](ctx, c, http.MethodDelete, projectPath(name)+query, nil)
 }

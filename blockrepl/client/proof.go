@@ -1,14 +1,12 @@
 package client
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 	"time"
 )
 
 // Proof says when a backup or a standby was last proven equal to its volume, and which differences were found. The
-// methods accept a nil Proof, which servers before release 0.6.0 report.
+// methods accept a nil Proof.
 type Proof struct {
 	// Time is when a comparison last found no difference, or zero. Number is the volume's sequence number that it compared.
 	Time   time.Time `json:"time,omitzero"`
@@ -48,33 +46,6 @@ type Difference struct {
 // IsOpen reports whether the difference has yet to be mended.
 func (d Difference) IsOpen() bool { return d.Mended.IsZero() }
 
-// String describes the difference. The text follows a subject, such as "the backup".
-func (d Difference) String() string {
-	what := "its volume"
-	if d.Snapshot != "" {
-		what = "snapshot " + d.Snapshot
-	}
-	found := fmt.Sprintf("from %s at number %d, within %d MiB", what, d.Number, d.Bytes>>20)
-	text := fmt.Sprintf("differed %s, and was mended at %s", found, FormatTime(d.Mended))
-	if d.Lost {
-		text = fmt.Sprintf("differs %s, and cannot be mended, because the snapshot is lost; restore what you need of it, and then remove the snapshot", found)
-	} else if d.IsOpen() {
-		text = fmt.Sprintf("differs %s, and is being mended", found)
-	}
-	since := ""
-	if !d.Since.IsZero() {
-		since = ", after " + FormatTime(d.Since) + ","
-	}
-	switch {
-	case d.Snapshot != "":
-	case d.IsOpen():
-		text += fmt.Sprintf("; the moments from number %d on%s may be wrong", d.First, since)
-	case d.First < d.RightFrom:
-		text += fmt.Sprintf("; the moments from number %d to %d%s may be wrong", d.First, d.RightFrom-1, since)
-	}
-	return text
-}
-
 // Differs reports whether the newest state is known to be wrong.
 func (p *Proof) Differs() bool {
 	return p != nil && slices.ContainsFunc(p.Differences, func(d Difference) bool { return d.IsOpen() && d.Snapshot == "" })
@@ -88,15 +59,4 @@ func (p *Proof) Unmended() bool {
 // isBeingMended reports whether waiting can end a difference.
 func (p *Proof) isBeingMended() bool {
 	return p != nil && slices.ContainsFunc(p.Differences, func(d Difference) bool { return d.IsOpen() && !d.Lost })
-}
-
-// Trouble returns why subject, such as "the backup", needs attention, or "".
-func (p *Proof) Trouble(subject string) string {
-	switch {
-	case p.Unmended():
-		return subject + " " + p.Differences[slices.IndexFunc(p.Differences, Difference.IsOpen)].String()
-	case p != nil && p.Overdue:
-		return subject + " has not been proven equal to its volume for more than a day: " + cmp.Or(p.Failure, "no comparison has ended; see `blockrepl jobs`")
-	}
-	return ""
 }

@@ -48,8 +48,8 @@ func (h Holder) URL() *url.URL {
 
 // URLs returns the URIs of the holder's certificate, which is limited to the given projects if there are any.
 //
-// A server of 0.4.0 knows no projects, and reads only the first URI. So the first URI of a limited certificate names a
-// viewer of a cluster that cannot exist. Such a server then refuses the certificate both for volumes and for commands.
+// The first URI of a limited certificate names a viewer of a cluster that cannot exist, so that a reader of only that URI
+// grants nothing. Issued certificates have this form.
 func (h Holder) URLs(projects []string) []*url.URL {
 	own := h.URL()
 	if len(projects) == 0 {

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,7 +18,7 @@ type RestoreBackupRequest struct {
 	At     string `json:"at,omitempty"`     // as FromArchiveRequest.To
 	// Options replace those of the backup. They are spelled as in ArchiveVolume.
 	Options     map[string]string `json:"options,omitempty"`
-	AcceptLoss  bool              `json:"accept_loss,omitempty"`  // restore a volume whose description is damaged, without its options
+	AcceptLoss  bool              `json:"accept_loss,omitempty"`  // restore a volume whose description is damaged, without its options, or a backup that was found wrong
 	IgnoreSpace bool              `json:"ignore_space,omitempty"` // proceed although a server lacks the space for the estimated data
 	DryRun      bool              `json:"dry_run,omitempty"`      // plan the restore, and change nothing
 }
@@ -41,18 +40,14 @@ type RestoreUpdate struct {
 	Failure *CommandError        `json:"failure,omitempty"` // why the restore has failed
 }
 
-// RestoreBackup restores one volume, and creates it if it does not exist. The restore stops if ctx ends. seen gets
-// each update but the last. A dry run returns both a report and an error if lost servers would block the restore. With
-// a server before 0.6.0, RestoreBackup changes nothing, and returns errors.ErrUnsupported.
+// RestoreBackup restores one volume, and creates it if it does not exist. The restore stops if ctx ends. seen gets each
+// update but the last. A dry run returns both a report and an error if lost servers would block the restore.
 func (c *Client) RestoreBackup(ctx context.Context, volume string, q RestoreBackupRequest, seen func(RestoreUpdate)) (*RestoreBackupReport, error) {
 	request, err := json.Marshal(q)
 	if err != nil {
 		return nil, fmt.Errorf("encode request: %w", err)
 	}
 	body, err := c.open(ctx, http.MethodPost, volumePath(volume, "restore-backup"), bytes.NewReader(request))
-	if lacksTeamRoute(err) {
-		return nil, fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 // A restore job brings volumes back from an archive. The servers run it, so it outlives the program that has started
 // it. If its server restarts or is lost, the job continues.
 
-// The URL paths for restore jobs. Any server accepts them, except servers of release 0.4.0.
+// The URL paths for restore jobs. Any server accepts them.
 const (
 	RestoreJobsPath       = "/v1/archive/restores"
 	CancelRestoreJobsPath = "/v1/archive/restores/cancel"
@@ -35,10 +35,10 @@ type RestoreJobRequest struct {
 	Volume     string `json:"volume,omitempty"`
 	// Options replace those of the backups. They are spelled as in ArchiveVolume.
 	Options map[string]string `json:"options,omitempty"`
-	// AcceptLoss restores a volume whose description is damaged, without its options.
+	// AcceptLoss restores a volume whose description is damaged, without its options, or a backup that was found wrong.
 	AcceptLoss  bool `json:"accept_loss,omitempty"`
 	IgnoreSpace bool `json:"ignore_space,omitempty"` // restore even if a server lacks the space for the data
-	// WithSnapshots is as in FromArchiveRequest. A server of release 0.5.0 neither starts, shows nor takes over such a job.
+	// WithSnapshots is as in FromArchiveRequest.
 	WithSnapshots bool `json:"with_snapshots,omitempty"`
 	// Source is an alternative to SourceUUID: a name or an id in the archive, which the server looks up. The remarks of
 	// that lookup are among the answer's Warnings.
@@ -122,26 +122,15 @@ type RestoreJobVolume struct {
 	Code string `json:"code,omitempty"`
 }
 
-const lacksRestoreJobs = "cannot run a restore as a job"
-
 // StartRestoreJob plans a restore, and returns once a majority of the servers has stored the job. If a job for the
 // same request is running, it returns that one. The server continues to plan even if ctx ends first.
 func (c *Client) StartRestoreJob(ctx context.Context, q RestoreJobRequest) (RestoreJob, error) {
-	job, err := post[RestoreJob](ctx, c, RestoreJobsPath, q)
-	if lacksRoute(err) {
-		return job, &CommandError{Code: CodeRefused, Text: "the server runs an older version, which " + lacksRestoreJobs + "; nothing was changed",
-			Next: "upgrade and restart it, ask a server that is upgraded, or use the program of the server's own version"}
-	}
-	if rejectsField(err, "source") {
-		return job, &CommandError{Code: CodeRefused, Text: "the server runs an older version, which needs the uuid of a job's source", Next: "upgrade and restart it"}
-	}
-	return job, explainNoSnapshots(err)
+	return post[RestoreJob](ctx, c, RestoreJobsPath, q)
 }
 
 // RestoreJob returns the state of a restore job. A finished job's state is kept until a later job replaces it.
 func (c *Client) RestoreJob(ctx context.Context, id string) (RestoreJob, error) {
-	job, err := get[RestoreJob](ctx, c, RestoreJobsPath+"/"+url.PathEscape(id))
-	return job, explainNoRoute(err, lacksRestoreJobs)
+	return get[RestoreJob](ctx, c, RestoreJobsPath+"/"+url.PathEscape(id))
 }
 
 // CancelRestoreJobsRequest stops restore jobs. Completely restored volumes stay. Partly restored volumes stay too, and
@@ -162,8 +151,7 @@ type CancelRestoreJobsReport struct {
 
 // CancelRestoreJobs cancels restore jobs, and returns when they have stopped.
 func (c *Client) CancelRestoreJobs(ctx context.Context, q CancelRestoreJobsRequest) (CancelRestoreJobsReport, error) {
-	r, err := post[CancelRestoreJobsReport](ctx, c, CancelRestoreJobsPath, q)
-	return r, explainNoRoute(err, lacksRestoreJobs)
+	return post[CancelRestoreJobsReport](ctx, c, CancelRestoreJobsPath, q)
 }
 
 // ResolveBackupRequest asks which archived volume had a given name at a given time.
@@ -186,6 +174,5 @@ type ResolvedBackup struct {
 
 // ResolveBackup returns the archived volume that a restore would read. If several fit, its error lists them.
 func (c *Client) ResolveBackup(ctx context.Context, q ResolveBackupRequest) (ResolvedBackup, error) {
-	r, err := post[ResolvedBackup](ctx, c, ResolveBackupPath, q)
-	return r, explainNoRoute(err, "cannot say which backup a name means")
+	return post[ResolvedBackup](ctx, c, ResolveBackupPath, q)
 }

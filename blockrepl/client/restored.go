@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 )
 
 // Restored is the answer to GET /v1/volumes/{name}/restored. It tells a restore what it would overwrite.
@@ -26,7 +25,7 @@ type Restored struct {
 func (r *Restored) Blank() bool { return r.Unused && !r.Pinned }
 
 // Restored returns whether a volume holds data, and what was last restored into it. The server must have a copy of the
-// volume. Servers of release 0.3.0 lack the route.
+// volume.
 func (c *Client) Restored(ctx context.Context, volume string) (Restored, error) {
 	return get[Restored](ctx, c, volumePath(volume, "restored"))
 }
@@ -39,19 +38,4 @@ type RestoredSnapshots struct {
 	// FirstSizeBytes is the size with which to create the target, so that each snapshot gets its original size.
 	FirstSizeBytes int64    `json:"first_size_bytes"`
 	Notes          []string `json:"notes,omitempty"` // which snapshots are left out or doubtful, and why
-}
-
-// rejectsField reports whether a server has refused a request because it does not know one of its fields.
-func rejectsField(err error, field string) bool {
-	e, ok := errors.AsType[*CommandError](err)
-	return ok && e.lacksField(field)
-}
-
-// explainNoSnapshots rewords an older server's refusal of a restore with snapshots. It returns any other err unchanged.
-func explainNoSnapshots(err error) error {
-	if !rejectsField(err, "with_snapshots") {
-		return err
-	}
-	return &CommandError{Code: CodeRefused, Text: "the server runs an older version, which cannot restore snapshots",
-		Next: "upgrade and restart it, or restore without --with-snapshots"}
 }

@@ -18,19 +18,16 @@ type RevokeRequest struct {
 	Older       bool      `json:"older,omitempty"`       // revoke only the certificates older than the one that the server uses
 	Certificate []byte    `json:"certificate,omitempty"` // DER; in place of the fields above
 	Now         time.Time `json:"now,omitzero"`          // the current time by the caller's clock
-	Force       bool      `json:"force,omitempty"`       // proceed without a majority
-	// NoMajority skips only the check for a majority, and IgnoreClocks only the check of the clocks; Force skips both.
-	// Servers of release 0.3.0 reject these fields.
+	// NoMajority skips the check for a majority, and IgnoreClocks the check of the clocks.
 	NoMajority   bool `json:"no_majority,omitempty"`
 	IgnoreClocks bool `json:"ignore_clocks,omitempty"`
-	DryRun       bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
+	DryRun       bool `json:"dry_run,omitempty"` // run the checks and change nothing
 }
 
 // RevokeReport confirms a revocation.
 type RevokeReport struct {
-	Revocation Revocation `json:"revocation"`         // the certificates that are refused from now on
-	Away       []string   `json:"away,omitempty"`     // absent servers, which learn of the revocation when they return
-	Ignoring   []string   `json:"ignoring,omitempty"` // servers too old to enforce it; only a server of release 0.3.0 with older peers sets this
+	Revocation Revocation `json:"revocation"`     // the certificates that are refused from now on
+	Away       []string   `json:"away,omitempty"` // absent servers, which learn of the revocation when they return
 	// Unseen is set if the server knows no certificate of that holder. The name may be mistyped, but it may also belong
 	// to a certificate that was never registered or used.
 	Unseen bool `json:"unseen,omitempty"`
@@ -56,21 +53,6 @@ type Revocation struct {
 	Serial string    `json:"serial,omitempty"` // of a single certificate, in hexadecimal
 	Until  time.Time `json:"until,omitzero"`   // certificates issued up to this time are revoked
 	Cause  string    `json:"cause"`            // why they are refused: one of the Cause constants
-}
-
-// Text describes the certificates in words.
-func (r *Revocation) Text() string {
-	holder := r.Role + " " + r.Name
-	if r.Role == "" {
-		holder = "client, admin, operator or viewer " + r.Name
-	}
-	switch {
-	case r.Serial != "":
-		return "the certificate " + r.Serial + " of " + holder
-	case r.Until.IsZero():
-		return "all certificates of " + holder
-	}
-	return "all certificates of " + holder + " issued until " + r.Until.UTC().Format("2006-01-02 15:04:05 MST")
 }
 
 // Revoke makes every server refuse the selected certificates, and close the connections that were opened with them.

@@ -112,7 +112,7 @@ type ShareStatus struct {
 	Stranger string `json:"stranger,omitempty"`
 	// Gateways are all gateways that have reported lately, including the one that holds the volume.
 	Gateways []ShareGateway `json:"gateways,omitempty"`
-	// Space says how full the file system of an NFS share is. It is nil unless a gateway of 0.6.0 or later serves the share.
+	// Space says how full the file system of an NFS share is. It is nil unless a gateway serves the share.
 	Space *ShareSpace `json:"space,omitempty"`
 	// Notices are the gateways' recent or lasting warnings about the share.
 	Notices []ShareNotice `json:"notices,omitempty"`

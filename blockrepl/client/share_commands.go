@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"net/http"
 	"net/netip"
 	"slices"
 )
@@ -32,7 +33,7 @@ type ShareList struct {
 	Incomplete string `json:"incomplete,omitempty"`
 }
 
-// CreateShareRequest is the body of POST /v1/volumes/{name}/share/create. Repeating a request that has succeeded changes
+// CreateShareRequest describes a new share. Repeating a request that has succeeded changes
 // nothing, and succeeds again.
 type CreateShareRequest struct {
 	ShareSpec
@@ -41,9 +42,8 @@ type CreateShareRequest struct {
 	// chooses them if they are empty.
 	Serial string `json:"serial,omitempty"`
 	Target string `json:"target,omitempty"`
-	// ClientsStopped says that the clients of the earlier share with this Serial or Target have unmounted it. It is needed
-	// if that share was removed under its clients, and the data differs now. Otherwise it omits a warning,
-	// and a dormant disk needs it while any host tries to connect. Servers before 0.6.0 reject the field.
+	// ClientsStopped says that the clients of the earlier share with this Serial or Target have unmounted it. It is
+	// needed with any Serial, and with the Target of an earlier share.
 	ClientsStopped bool `json:"clients_stopped,omitempty"`
 	// NoWait returns once the cluster has stored the share. Otherwise the server waits until a gateway serves the share,
 	// and removes the share again if none does.
@@ -52,7 +52,7 @@ type CreateShareRequest struct {
 	DryRun     bool `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
-// SetShareRequest is the body of POST /v1/volumes/{name}/share/set. A field that is nil stays as it is. A list replaces
+// SetShareRequest changes a share. A field that is nil stays as it is. A list replaces
 // the whole list, and an empty Secret removes the secret.
 type SetShareRequest struct {
 	Allow        *[]netip.Prefix `json:"allow,omitempty"`          // only a share with a Port may have an empty list
@@ -67,13 +67,25 @@ type SetShareRequest struct {
 	LeaseSeconds *int `json:"lease_seconds,omitempty"` // NFS: 10 to 600, or 0 for 90
 }
 
+// Settings returns the body of the PATCH that makes this change.
+func (q *SetShareRequest) Settings() ShareSettings {
+	s := ShareSettings{RootSquash: q.RootSquash, LookUpGroups: q.LookUpGroups, Initiators: orZero(q.Initiators), Secret: q.Secret, LeaseSeconds: q.LeaseSeconds}
+	if q.Allow != nil { // a nil list would mean no change
+		s.Allow = append([]netip.Prefix{}, *q.Allow...)
+	}
+	if q.Rules != nil {
+		s.Rules = append([]string{}, *q.Rules...)
+	}
+	return s
+}
+
 // MoveShareRequest is the body of POST /v1/volumes/{name}/share/move.
 type MoveShareRequest struct {
 	To     string `json:"to,omitempty"`      // the name of a gateway; "" lets the cluster choose another one
 	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
 }
 
-// RemoveShareRequest is the body of POST /v1/volumes/{name}/share/remove.
+// RemoveShareRequest has the flags of DeleteShare.
 type RemoveShareRequest struct {
 	Disconnect bool `json:"disconnect,omitempty"`  // proceed although clients use the share, or may wait for it
 	NoMajority bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
@@ -128,34 +140,26 @@ func (s *ClusterStatus) NarrowShares() {
 	s.DormantShares = slices.DeleteFunc(slices.Clone(s.DormantShares), func(share Share) bool { return !listed[share.VolumeID] })
 }
 
-const lacksShares = "knows no shares"
-
 // Shares lists the shares of the volumes that the caller may see.
 func (c *Client) Shares(ctx context.Context) (ShareList, error) {
-	list, err := get[ShareList](ctx, c, SharesPath)
-	return list, explainNoRoute(err, lacksShares)
+	return get[ShareList](ctx, c, SharesPath)
 }
 
 // Share returns the share of a volume. The error has CodeNotFound if the volume has none.
 func (c *Client) Share(ctx context.Context, volume string) (ShareStatus, error) {
-	status, err := get[ShareStatus](ctx, c, volumePath(volume, "share"))
-	return status, explainNoRoute(err, lacksShares)
+	return get[ShareStatus](ctx, c, volumePath(volume, "share"))
 }
 
 // CreateShare gives a volume a share.
 func (c *Client) CreateShare(ctx context.Context, volume string, q CreateShareRequest) (ShareReport, error) {
-	return c.shareCommand(ctx, volume, "create", q)
+	query := map[string]bool{"exists_ok": true, "no_wait": q.NoWait, "clients_stopped": q.ClientsStopped, "no_majority": q.NoMajority, "dry_run": q.DryRun}
+	q.NoWait, q.ClientsStopped, q.NoMajority, q.DryRun = false, false, false, false
+	return c.sendShare(ctx, http.MethodPut, volume, q, query)
 }
 
-// SetShare changes who may use a share. From 0.6.0 on, the server waits until the gateway has applied the change.
+// SetShare changes who may use a share. The server waits until the gateway has applied the change.
 func (c *Client) SetShare(ctx context.Context, volume string, q SetShareRequest) (ShareReport, error) {
-	if q.Allow != nil && *q.Allow == nil { // JSON would say null, which means no change
-		q.Allow = &[]netip.Prefix{}
-	}
-	if q.Rules != nil && *q.Rules == nil {
-		q.Rules = &[]string{}
-	}
-	return c.shareCommand(ctx, volume, "set", q)
+	return c.PatchShare(ctx, volume, q.Settings(), ShareFlags{NoMajority: q.NoMajority, DryRun: q.DryRun})
 }
 
 // MoveShare hands a share to another gateway, and returns when that gateway serves it.
@@ -163,13 +167,6 @@ func (c *Client) MoveShare(ctx context.Context, volume string, q MoveShareReques
 	return c.shareCommand(ctx, volume, "move", q)
 }
 
-// RemoveShare removes a share, and returns when its gateway has let go of the volume. The volume keeps its data. The
-// error has CodeNotFound if the volume has no share.
-func (c *Client) RemoveShare(ctx context.Context, volume string, q RemoveShareRequest) (ShareReport, error) {
-	return c.shareCommand(ctx, volume, "remove", q)
-}
-
 func (c *Client) shareCommand(ctx context.Context, volume, verb string, q any) (ShareReport, error) {
-	report, err := command[ShareReport](ctx, c, volume, "share/"+verb, q)
-	return report, explainNoRoute(err, lacksShares)
+	return command[ShareReport](ctx, c, volume, "share/"+verb, q)
 }

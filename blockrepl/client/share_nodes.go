@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
-	"fmt"
 )
 
 // ShareNodesRequest is the body of POST /v1/volumes/{name}/share/nodes. It has one of Add, Remove and RemoveAll.
@@ -22,12 +20,7 @@ type ShareNodesReport struct {
 	Removed bool  `json:"removed,omitempty"` // the request has removed the share
 }
 
-// ChangeShareNodes changes the nodes that may mount a Kubernetes claim. With a server before 0.6.0, it changes nothing and
-// returns errors.ErrUnsupported.
+// ChangeShareNodes changes the nodes that may mount a Kubernetes claim.
 func (c *Client) ChangeShareNodes(ctx context.Context, volume string, q ShareNodesRequest) (ShareNodesReport, error) {
-	report, err := command[ShareNodesReport](ctx, c, volume, "share/nodes", q)
-	if lacksTeamRoute(err) {
-		err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
-	}
-	return report, err
+	return command[ShareNodesReport](ctx, c, volume, "share/nodes", q)
 }

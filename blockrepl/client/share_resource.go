@@ -55,8 +55,6 @@ type ShareFlags struct {
 	DryRun         bool // run the checks, and change nothing
 }
 
-const lacksShareResource = "has no PUT, PATCH or DELETE for shares"
-
 // GetShare returns a volume's share. Unlike Share, it fails with CauseUnavailable if the server may have missed changes.
 func (c *Client) GetShare(ctx context.Context, volume string) (ShareStatus, error) {
 	status, err := c.Share(ctx, volume)
@@ -76,12 +74,12 @@ func (c *Client) PatchShare(ctx context.Context, volume string, settings ShareSe
 	return c.sendShare(ctx, http.MethodPatch, volume, settings, map[string]bool{"no_majority": f.NoMajority, "dry_run": f.DryRun})
 }
 
-// DeleteShare removes a share, but not its volume. Without Disconnect, it fails with CauseInUse while the share has clients.
+// DeleteShare removes a share, but not its volume, and returns when its gateway has let go of the volume. Without
+// Disconnect, it fails with CauseInUse while the share has clients.
 func (c *Client) DeleteShare(ctx context.Context, volume string, q RemoveShareRequest) (ShareReport, error) {
 	return c.sendShare(ctx, http.MethodDelete, volume, nil, map[string]bool{"disconnect": q.Disconnect, "no_majority": q.NoMajority, "dry_run": q.DryRun})
 }
 
 func (c *Client) sendShare(ctx context.Context, method, volume string, body any, query map[string]bool) (ShareReport, error) {
-	report, err := send[ShareReport](ctx, c, method, volumePath(volume, "share")+flags(query), body)
-	return report, explainNoRoute(err, lacksShareResource)
+	return send[ShareReport](ctx, c, method, volumePath(volume, "share")+flags(query), body)
 }

@@ -19,17 +19,13 @@ type StartShareRequest struct {
 	DryRun         bool `json:"dry_run,omitempty"`     // run the checks, and change nothing
 }
 
-const lacksShareStop = "cannot stop or start shares"
-
 // StopShare takes a share off its gateway, and returns when the volume is free for a repair or a rollback. The share keeps
 // its address, identity and secret.
 func (c *Client) StopShare(ctx context.Context, volume string, q StopShareRequest) (ShareReport, error) {
-	report, err := command[ShareReport](ctx, c, volume, "share/stop", q)
-	return report, explainNoRoute(err, lacksShareStop)
+	return command[ShareReport](ctx, c, volume, "share/stop", q)
 }
 
 // StartShare ends the stop of a share, and returns when a gateway serves it.
 func (c *Client) StartShare(ctx context.Context, volume string, q StartShareRequest) (ShareReport, error) {
-	report, err := command[ShareReport](ctx, c, volume, "share/start", q)
-	return report, explainNoRoute(err, lacksShareStop)
+	return command[ShareReport](ctx, c, volume, "share/start", q)
 }

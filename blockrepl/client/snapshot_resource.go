@@ -22,6 +22,13 @@ type SnapshotResource struct {
 	SizeBytes   int64     `json:"size_bytes,omitempty"`   // the volume's size at that time; read-only
 	LeftSeconds int64     `json:"left_seconds,omitempty"` // the time until the snapshot expires, or 0 for never; read-only
 	Lost        bool      `json:"lost,omitempty"`         // no server has the snapshot's content; read-only
+
+	Servers   *[]string `json:"servers,omitempty"`    // the servers that answered and have the content; read-only
+	Schedule  string    `json:"schedule,omitempty"`   // the rule of the schedule that will remove the snapshot; read-only
+	Automatic bool      `json:"automatic,omitempty"`  // the snapshot was taken for the volume's history; read-only
+	AdminHeld bool      `json:"admin_held,omitempty"` // an admin has set the hold, so no operator can end it; read-only
+	Followed  bool      `json:"followed,omitempty"`   // the snapshot mirrors one of a standby's source; read-only
+	UsedBytes int64     `json:"used_bytes,omitempty"` // the old contents that were saved until the next snapshot; read-only
 }
 
 // SnapshotList is the answer to GET /v1/volumes/{name}/snapshots.
@@ -29,29 +36,29 @@ type SnapshotList struct {
 	Snapshots []SnapshotResource `json:"snapshots"` // the oldest first, without the automatic snapshots of a history
 }
 
-// ListSnapshots lists a volume's snapshots. Unlike Bookmarks, it fails if the list may be outdated.
+// ListSnapshots lists a volume's snapshots. Unlike Snapshots, it fails if the list may be outdated.
 func (c *Client) ListSnapshots(ctx context.Context, volume string) (SnapshotList, error) {
-	return needsResources(get[SnapshotList](ctx, c, volumePath(volume, "snapshots")))
+	return get[SnapshotList](ctx, c, volumePath(volume, "snapshots"))
 }
 
 // GetSnapshot reads a snapshot. The error has CauseNotFound only if the snapshot or its volume certainly does not exist.
 func (c *Client) GetSnapshot(ctx context.Context, volume, name string) (SnapshotResource, error) {
-	return needsResources(get[SnapshotResource](ctx, c, snapshotPath(volume, name)))
+	return get[SnapshotResource](ctx, c, snapshotPath(volume, name))
 }
 
 // PutSnapshot takes a snapshot. The error has CauseExists if the name is taken.
 func (c *Client) PutSnapshot(ctx context.Context, volume, name string, s SnapshotResource, f ChangeFlags) (SnapshotResource, error) {
-	return needsResources(send[SnapshotResource](ctx, c, http.MethodPut, snapshotPath(volume, name)+f.query(), s))
+	return send[SnapshotResource](ctx, c, http.MethodPut, snapshotPath(volume, name)+f.query(), s)
 }
 
 // PatchSnapshot holds or releases a snapshot.
 func (c *Client) PatchSnapshot(ctx context.Context, volume, name string, s SnapshotResource, f ChangeFlags) (SnapshotResource, error) {
-	return needsResources(send[SnapshotResource](ctx, c, http.MethodPatch, snapshotPath(volume, name)+f.query(), s))
+	return send[SnapshotResource](ctx, c, http.MethodPatch, snapshotPath(volume, name)+f.query(), s)
 }
 
 // DeleteSnapshot removes a snapshot, and returns it as it was. The error has CauseHeld if the snapshot is held.
 func (c *Client) DeleteSnapshot(ctx context.Context, volume, name string, f ChangeFlags) (SnapshotResource, error) {
-	return needsResources(send[SnapshotResource](ctx, c, http.MethodDelete, snapshotPath(volume, name)+f.query(), nil))
+	return send[SnapshotResource](ctx, c, http.MethodDelete, snapshotPath(volume, name)+f.query(), nil)
 }
 
 func snapshotPath(volume, name string) string {

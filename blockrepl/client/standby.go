@@ -19,14 +19,6 @@ const (
 	StandbySuperseded StandbyState = "superseded" // not a standby: another cluster has activated a standby of this volume
 )
 
-// Role returns the word that stands beside the volume's state: "standby", "superseded", or "" for an ordinary volume.
-func (s StandbyState) Role() string {
-	if s == "" || s == StandbySuperseded {
-		return string(s)
-	}
-	return "standby"
-}
-
 // StateOrNone returns s.State, or "" if s is nil, as it is for an ordinary volume.
 func (s *StandbyStatus) StateOrNone() StandbyState {
 	if s == nil {
@@ -84,10 +76,10 @@ type MissingStandby struct {
 	Reason     string `json:"reason"` // why it has no standby, for people
 }
 
-// The URL paths of the standby commands. Any server accepts them, except servers of release 0.3.0.
+// The URL paths of the standby commands. Any server accepts them.
 const (
-	FollowPath   = "/v1/archive/follow"
-	ActivatePath = "/v1/archive/activate"
+	FollowPath   = "/v1/archive/follows"
+	ActivatePath = "/v1/archive/activations"
 )
 
 // FollowRequest makes the cluster follow an archive. It replaces an earlier request for the same archive.
@@ -143,8 +135,7 @@ type FollowedVolume struct {
 
 // Follow starts, changes or stops the following of an archive. It does not wait for the standbys to copy their content.
 func (c *Client) Follow(ctx context.Context, q FollowRequest) (FollowReport, error) {
-	r, err := post[FollowReport](ctx, c, FollowPath, q)
-	return r, explainNoRoute(err, "cannot follow an archive")
+	return Reported(post[FollowReport](ctx, c, FollowPath, q))
 }
 
 // ActivateRequest makes standbys ordinary volumes.
@@ -157,7 +148,7 @@ type ActivateRequest struct {
 	// the archive.
 	IgnoreArchive bool `json:"ignore_archive,omitempty"`
 	// AcceptLoss reactivates a superseded volume with its own content. Its successor in the other cluster is then
-	// superseded in turn.
+	// superseded in turn. It also activates a standby whose source has another branch in the archive.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"` // run the checks, and change nothing
 }
@@ -195,20 +186,8 @@ type Activation struct {
 	WrongBlocks bool `json:"wrong_blocks,omitempty"`
 }
 
-// Warning returns Incomplete together with its consequence, or "".
-func (a Activation) Warning() string {
-	switch {
-	case a.Incomplete == "":
-		return ""
-	case a.WrongBlocks:
-		return "some blocks may be wrong: " + a.Incomplete
-	}
-	return "later writes may be missing: " + a.Incomplete
-}
-
 // Activate turns standbys into ordinary volumes, and returns when they accept writers. After an interruption, repeating
 // the request finishes the rest.
 func (c *Client) Activate(ctx context.Context, q ActivateRequest) (ActivateReport, error) {
-	r, err := post[ActivateReport](ctx, c, ActivatePath, q)
-	return r, explainNoRoute(err, "cannot activate standbys")
+	return Reported(post[ActivateReport](ctx, c, ActivatePath, q))
 }

@@ -19,7 +19,7 @@ type Status struct {
 	// HeldRemovals lists the cluster's removed volumes whose backups stay in the archive although keep_removed has passed.
 	HeldRemovals []HeldBackups `json:"held_removals,omitempty"`
 	// Findings lists everything in this status that the operator should know; in a ClusterStatus, that of the whole
-	// cluster. A server of release 0.5.0 sends none.
+	// cluster.
 	Findings []Finding `json:"findings,omitempty"`
 }
 
@@ -43,7 +43,7 @@ type VolumeState string
 
 // The volume states, from best to worst.
 const (
-	StateHealthy    VolumeState = "healthy"     // every member is in sync
+	StateHealthy    VolumeState = "healthy"     // every member is in sync, and every copy has the named snapshots
 	StateDegraded   VolumeState = "degraded"    // serving, but a member is missing, or this image has lost, differing or rotting blocks
 	StateCatchingUp VolumeState = "catching-up" // this server lacks records
 	StateResyncing  VolumeState = "resyncing"   // this server's image is being copied
@@ -65,10 +65,8 @@ type VolumeStatus struct {
 	State     VolumeState `json:"state"`      // the volume's health
 	Reason    string      `json:"reason"`     // explains State, for people
 	Next      string      `json:"next"`       // the suggested next command, or ""
-	// Findings are the values from which Reason, Next and LocalReason are rendered.
+	// Findings are the values from which Reason and Next are rendered.
 	Findings []Finding `json:"findings,omitempty"`
-	// LocalReason is the part of Reason that concerns this server's own disks and clients.
-	LocalReason string `json:"local_reason,omitempty"`
 	// Facts holds details that Reason omits, such as epochs. Its format is not stable.
 	Facts      string   `json:"facts,omitempty"`
 	Epoch      string   `json:"epoch"`      // identifies the term of the volume's master
@@ -81,15 +79,19 @@ type VolumeStatus struct {
 	InSync     []string `json:"in_sync"`    // the servers whose copies have every completed write
 	Members    []string `json:"members"`    // the ids of the volume's servers
 	// Roster lists the members and their roles.
-	Roster       []MemberStatus `json:"roster"`
-	Votes        VoteStatus     `json:"votes"`         // whether a majority of the members answers
-	Master       string         `json:"master"`        // the master's id, or "" if none is known
-	Authority    string         `json:"authority"`     // who may replace the master: "operator", or a "majority" of the servers
-	OnDegraded   string         `json:"on_degraded"`   // the policy for a copy that falls silent: suspend, continue or majority
-	KeepBytes    int64          `json:"keep_bytes"`    // limit on the records kept for absent servers
-	Shared       bool           `json:"shared"`        // several clients may write at the same time
-	Holder       string         `json:"holder"`        // the client that has the sole right to write, or ""
-	JournalBytes int64          `json:"journal_bytes"` // the size of the volume's records in this server's journal
+	Roster        []MemberStatus `json:"roster"`
+	Votes         VoteStatus     `json:"votes"`                    // whether a majority of the members answers
+	Master        string         `json:"master"`                   // the master's id, or "" if none is known
+	Authority     string         `json:"authority"`                // who may replace the master: "operator", or a "majority" of the servers
+	OnDegraded    string         `json:"on_degraded"`              // the policy for a copy that falls silent: suspend, continue or majority
+	DefaultPolicy bool           `json:"default_policy,omitempty"` // nobody chose OnDegraded, so it follows the members
+	KeepBytes     int64          `json:"keep_bytes"`               // limit on the records kept for absent servers
+	Shared        bool           `json:"shared"`                   // several clients may write at the same time
+	Holder        string         `json:"holder"`                   // the client that has the sole right to write, or ""
+	// Barred lists the first 64 clients that a takeover or a command has cut off. They cannot write without a token until
+	// Client.Admit lifts their bar.
+	Barred       []string `json:"barred,omitempty"`
+	JournalBytes int64    `json:"journal_bytes"` // the size of the volume's records in this server's journal
 	// Label says what the volume is for, such as NAMESPACE/CLAIM: printable text of at most 128 bytes. Origin is a note
 	// of at most 32 bytes, by which the program that created the volume recognizes its own request. A clone inherits
 	// neither.
@@ -104,8 +106,8 @@ type VolumeStatus struct {
 	Space *SpaceStatus `json:"space,omitempty"`
 	// History is how far back this server's history reaches, or nil if it is disabled.
 	History *HistoryStatus `json:"history,omitempty"`
-	// Bookmarks is nil unless a named snapshot is missing or damaged on this server.
-	Bookmarks *BookmarkStatus `json:"bookmarks,omitempty"`
+	// Snapshots is nil unless a named snapshot is missing or damaged on this server.
+	Snapshots *SnapshotStatus `json:"bookmarks,omitempty"`
 	// Waits is how long writes waited for this server's own journal; nil unless it is the
 	// master and something was written in the last minute.
 	Waits *WaitStatus `json:"waits,omitempty"`

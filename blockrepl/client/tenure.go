@@ -25,8 +25,8 @@ import (
 //   - All tokens of one tenure end in the same random bits, by which a server tells the client from another client
 //     with the same name.
 //
-// A server of release 0.4.0 knows only tokens. There the client first asks whether its last token is still the newest.
-// Its tokens also grow more slowly than the clock, so that they stay below those of a later client with the same name.
+// A saved tenure may lack its generation. The client then first asks whether its last token is still the newest. Its
+// tokens also grow more slowly than the clock, so that they stay below those of a later client with the same name.
 
 // tokenStep is the distance between successive fencing tokens of one Tenure. The bits below tokenStep are a random tag
 // that identifies the Tenure; package writers compares the same bits.
@@ -42,8 +42,7 @@ const clockSlack = time.Second
 
 // Tenure is one writer's use of a volume, over all its connections. It is not safe for concurrent use.
 type Tenure struct {
-	// Warn, if set, is called with a warning when a clock was wrong, or when a server is too old to commit a takeover
-	// at once.
+	// Warn, if set, is called with a warning when a clock was wrong.
 	Warn func(text string)
 
 	takeover  bool
@@ -104,7 +103,7 @@ func (t *Tenure) above(n uint64) uint64 {
 	return token
 }
 
-// Connect makes one attempt to connect to a server, for which it may call open up to three times. open must first query
+// Connect makes one attempt to connect to a server, for which it may call open twice. open must first query
 // the export named probe, unless probe is "", and then open the export name. It must return the server's refusal of
 // either step. An error of Connect that wraps ErrLost is final.
 func (t *Tenure) Connect(name ExportName, now time.Time, open func(probe string, name ExportName) (nbdclient.Export, error)) error {
@@ -118,8 +117,8 @@ func (t *Tenure) Connect(name ExportName, now time.Time, open func(probe string,
 	if !t.connected {
 		t.token = max(t.token, t.above(uint64(now.UnixNano())))
 	}
-	for oldServer, raised := false, false; ; {
-		export, err := open(t.names(name, oldServer))
+	for raised := false; ; {
+		export, err := open(t.names(name))
 		no, refused := errors.AsType[*nbdclient.Refusal](err)
 		if refused && no.Kind == nbdclient.NotPermitted {
 			if why := ReadTokenRefusal(no.Text); why != nil {
@@ -131,8 +130,6 @@ func (t *Tenure) Connect(name ExportName, now time.Time, open func(probe string,
 		case err == nil:
 			t.admitted(name, export)
 			return nil
-		case !outdated && refused && IsUnknownOption(no.Text) && !oldServer:
-			oldServer = true
 		case outdated && t.raise(err, now):
 			if raised {
 				return err
@@ -147,23 +144,21 @@ func (t *Tenure) Connect(name ExportName, now time.Time, open func(probe string,
 	}
 }
 
-// names returns name with the tenure's token and options. If the server cannot check ExportName.Since, names also
+// names returns name with the tenure's token and options. If the generation is unknown, names also
 // returns a probe: an export name to query first, which tests whether the last accepted token is still the newest.
-func (t *Tenure) names(name ExportName, oldServer bool) (probe string, _ ExportName) {
+func (t *Tenure) names(name ExportName) (probe string, _ ExportName) {
 	if name.ReadOnly {
 		name.Token = t.token
 		return "", name
 	}
-	if t.good != 0 && (oldServer || t.since == 0) {
+	if t.good != 0 && t.since == 0 {
 		name.Token = t.good
 		probe = name.String()
 	}
 	name.Token, name.Takeover = t.token, t.takeover && !t.begun()
-	switch {
-	case oldServer:
-	case t.begun():
+	if t.begun() {
 		name.Since = cmp.Or(t.since, sinceUnknown)
-	default:
+	} else {
 		name.Begin = true
 	}
 	return probe, name
@@ -188,9 +183,6 @@ func (t *Tenure) admitted(name ExportName, export nbdclient.Export) {
 	}
 	if !t.begun() {
 		t.since = sinceOf(export)
-	}
-	if t.takeover && !t.begun() && t.since == 0 {
-		t.warn("the server runs an older version, so the volume is taken over only by the first write of this client, and the other client may take the volume back; upgrade the servers")
 	}
 	t.good = t.token
 	t.connected = true
@@ -230,11 +222,8 @@ func (t *Tenure) warn(text string) {
 
 // sinceOf returns the number after SinceText in an export's description, or 0.
 func sinceOf(export nbdclient.Export) uint64 {
-	i := strings.LastIndex(export.Description, SinceText)
-	if i < 0 {
-		return 0
-	}
-	since, err := strconv.ParseUint(export.Description[i+len(SinceText):], 10, 64)
+	_, number, _ := strings.CutLast(export.Description, SinceText)
+	since, err := strconv.ParseUint(number, 10, 64)
 	if err != nil {
 		return 0
 	}

@@ -17,13 +17,13 @@ func notPermitted(format string, args ...any) error {
 	return &nbdclient.Refusal{Kind: nbdclient.NotPermitted, Text: fmt.Sprintf(format, args...)}
 }
 
-// oldServer answers as a server of 0.4.0 does, and takes each opened export for one that writes.
-type oldServer struct {
+// tokenServer checks only tokens, names no generation, and takes each opened export for one that writes.
+type tokenServer struct {
 	newest uint64
 	opened []ExportName
 }
 
-func (s *oldServer) open(probe string, name ExportName) (nbdclient.Export, error) {
+func (s *tokenServer) open(probe string, name ExportName) (nbdclient.Export, error) {
 	lowest := name.Token
 	if _, token, ok := strings.Cut(probe, "token="); ok {
 		fmt.Sscan(token, &lowest)
@@ -31,18 +31,14 @@ func (s *oldServer) open(probe string, name ExportName) (nbdclient.Export, error
 	switch {
 	case lowest < s.newest:
 		return nbdclient.Export{}, notPermitted(OldTokenText+", with which", lowest, s.newest)
-	case name.Begin || name.Since != 0:
-		return nbdclient.Export{}, notPermitted(UnknownOptionText)
 	}
 	s.newest, s.opened = name.Token, append(s.opened, name)
 	return nbdclient.Export{Description: DescriptionPrefix + "vol0"}, nil
 }
 
-func TestTenureAtAnOldServerAsksForOneTakeoverAndYieldsToANamesake(t *testing.T) {
-	var s oldServer
-	var warnings []string
+func TestTenureWithoutAGenerationAsksForOneTakeoverAndYieldsToANamesake(t *testing.T) {
+	var s tokenServer
 	first := NewTenure(true)
-	first.Warn = func(text string) { warnings = append(warnings, text) }
 	connect := func(tenure *Tenure, after time.Duration) error {
 		return tenure.Connect(ExportName{Volume: "vol0"}, tenureBegins.Add(after), s.open)
 	}
@@ -59,9 +55,6 @@ func TestTenureAtAnOldServerAsksForOneTakeoverAndYieldsToANamesake(t *testing.T)
 			t.Errorf("connection %d of %v", i, s.opened)
 		}
 	}
-	if len(warnings) != 1 || !strings.Contains(warnings[0], "older version") {
-		t.Errorf("got the warnings %q, want one about the server's version", warnings)
-	}
 	namesake := NewTenure(false)
 	if err := connect(namesake, 2*time.Minute); err != nil {
 		t.Fatal(err)
@@ -76,7 +69,7 @@ func TestTenureAtAnOldServerAsksForOneTakeoverAndYieldsToANamesake(t *testing.T)
 // The kernel keeps the connection of the earlier process, whose token is higher if the clock has gone back.
 func TestRestartedProcessPassesTheTokensOfItsOwnTenure(t *testing.T) {
 	const saved = 1900000000000000123
-	tenure, s := InheritTenure(fmt.Sprintf(tenureFormat, saved, 40)), oldServer{}
+	tenure, s := InheritTenure(fmt.Sprintf(tenureFormat, saved, 40)), tokenServer{}
 	for _, s.newest = range []uint64{saved + 5*tokenStep, saved + 9*tokenStep} {
 		if err := tenure.Connect(ExportName{Volume: "vol0"}, tenureBegins, s.open); err != nil {
 			t.Fatal(err)

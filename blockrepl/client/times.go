@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -47,6 +48,23 @@ func ParseTime(text string, zone *time.Location) (time.Time, error) {
 		}
 	}
 	return time.Time{}, fmt.Errorf("%q: want a time such as 2026-01-31T15:04", text)
+}
+
+var timeOfDay = regexp.MustCompile(`^\d\d?:\d\d`)
+
+// IsTimeOfDay reports whether text is meant as a time without a date, such as 15:04.
+func IsTimeOfDay(text string) bool { return timeOfDay.MatchString(text) }
+
+// ParseTimeOn is ParseTime in the zone of day. It also takes a time without a date, which means that time on day.
+func ParseTimeOn(text string, day time.Time) (time.Time, error) {
+	if !IsTimeOfDay(text) {
+		return ParseTime(text, day.Location())
+	}
+	t, err := ParseTime(day.Format(time.DateOnly)+" "+text, day.Location())
+	if err != nil {
+		return t, err
+	}
+	return ParseTime(day.In(t.Location()).Format(time.DateOnly)+" "+text, day.Location()) // text may name a zone with another date
 }
 
 // inZone interprets the date and time of day in shown, which is given in UTC, as local time in zone. It fails if that

@@ -38,8 +38,7 @@ func ReadOldToken(text string) *OldTokenError {
 // attached since, or "" if that client has the same name.
 const TakenText = ", because the volume was taken by %q"
 
-// TakenError is the parsed form of TakenText. It wraps an OldTokenError, which is all that clients of release 0.4.0 see
-// in the refusal.
+// TakenError is the parsed form of TakenText. It wraps an OldTokenError.
 type TakenError struct {
 	By  string // the other client's name; "" if it has the same name as this client
 	old *OldTokenError

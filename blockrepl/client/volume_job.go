@@ -17,19 +17,15 @@ type VolumeJob struct {
 
 // StartClone is like Clone, but returns within seconds. The clone continues after ctx has ended.
 func (c *Client) StartClone(ctx context.Context, volume string, q CloneRequest) (VolumeJob, error) {
-	return needsVolumeJobs(command[VolumeJob](ctx, c, volume, "clones", q))
+	return command[VolumeJob](ctx, c, volume, "clones", q)
 }
 
 // StartRollback is like Rollback, but returns within seconds.
 func (c *Client) StartRollback(ctx context.Context, volume string, q RollbackRequest) (VolumeJob, error) {
-	return needsVolumeJobs(command[VolumeJob](ctx, c, volume, "rollbacks", q))
+	return command[VolumeJob](ctx, c, volume, "rollbacks", q)
 }
 
 // VolumeJob returns a job that is running or done, or the error with which it has failed.
 func (c *Client) VolumeJob(ctx context.Context, id string) (VolumeJob, error) {
-	return needsVolumeJobs(get[VolumeJob](ctx, c, "/v1/jobs/"+url.PathEscape(id)))
-}
-
-func needsVolumeJobs(job VolumeJob, err error) (VolumeJob, error) {
-	return job, explainNoRoute(err, "does not run clones and rollbacks as jobs")
+	return get[VolumeJob](ctx, c, "/v1/jobs/"+url.PathEscape(id))
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -41,6 +42,8 @@ type Input struct {
 	// a request may still be forwarded, because a newer server may understand it.
 	Body      any
 	Undecoded error
+	Step      bool // the request is a Call with At.Step
+	DryRun    bool // by the body's field DryRun, or by the parameter
 
 	// AuditArguments receives further arguments for the audit entry. They must have no secrets.
 	AuditArguments map[string]string
@@ -61,9 +64,12 @@ func InputOf(ctx context.Context) *Input {
 	return in
 }
 
-// At returns the subject of in, for a Call about the same subject.
+// At returns the subject of in, for a Call about the same subject. If the sender has named this server, the call stays here.
 func (in *Input) At() At {
 	at := At{Volume: in.Target.Name, Path: in.Path}
+	if in.Query.Has(relay.Passed) {
+		at.Server = in.Host.Server.ID()
+	}
 	if !in.Target.Named {
 		at.ID = in.Target.ID
 	}
@@ -79,8 +85,7 @@ func (in *Input) URI(query url.Values) string {
 	return path + "?" + query.Encode()
 }
 
-// IsDryRun reports whether a request, a pointer to a struct, asks for a dry run. A server that predates a command's dry
-// run cannot mistake it for the command, because servers have always rejected unknown fields.
+// IsDryRun reports whether a request, a pointer to a struct, asks for a dry run.
 func IsDryRun(body any) bool {
 	field := reflect.ValueOf(body).Elem().FieldByName("DryRun")
 	return field.IsValid() && field.Bool()

@@ -72,7 +72,7 @@ func OutcomeOf(err error) client.Outcome {
 // unknownUnlessExplained gives err an unknown outcome if it would count as a refusal only by default.
 func unknownUnlessExplained(err error) error {
 	f := FailureOf(err)
-	if f.Body.Code == client.CodeRefused && !IsExplicit(f.Body.Cause) {
+	if f.Body.Code == client.CodeRefused && f.Body.Cause == client.CauseUnclassified {
 		f.Status = http.StatusInternalServerError
 		f.Body.Code = client.OutcomeUnknown.Code()
 	}

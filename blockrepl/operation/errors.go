@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
@@ -88,23 +89,33 @@ func Classify(err error) (status int, e client.CommandError) {
 	}
 	if isStored(err) {
 		e.Text = replica.ErrUnknown.Error() + ": " + strings.TrimPrefix(e.Text, replica.ErrRefused.Error()+": ")
-		e.Next = "to find out, once the servers answer: blockrepl status"
+		e.Next = "to find out, once the servers answer: " + finding.Run("status").Text
 	}
 	if c, ok := errors.AsType[*lifecycle.ConflictError](err); ok {
 		e.Text = c.Reason()
 		e.Next = c.Next()
 	}
 	if errors.Is(err, replica.ErrNeedsFlag) {
-		e.Needs = "--force"
+		e.Needs = "--no-majority"
+		if fault.FlagAdviceOf(err) != "" { // only a lack of space has such advice
+			e.Needs = "--ignore-space"
+		}
 	}
 	kind := fault.KindOf(err)
 	e.LacksRight = kind.LacksRight
 	e.Next = cmp.Or(kind.Next, e.Next)
 	e.FlagAdvice = fault.FlagAdviceOf(err)
+	if steps := finding.StepsOf(err); len(steps) > 0 {
+		e.Steps = &steps
+	}
 	e.Cause = causeOf(err)
 	theirs, relayed := errors.AsType[*client.CommandError](err)
 	e.Overcommitted = isType[*overcommit.Error](err) || relayed && theirs.Overcommitted
 	e.OverQuota = isType[*directory.QuotaError](err) || kind.Cause == client.CauseOverQuota || relayed && theirs.OverQuota
+	e.Loss = cmp.Or(kind.Loss, client.LossOf(err))
+	if e.Loss != "" {
+		e.Needs = "--accept-loss"
+	}
 	e.Permanent = kind.Permanent || relayed && theirs.Permanent
 	for _, row := range errorCodes {
 		if row.matches(err) {

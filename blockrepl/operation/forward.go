@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"net/url"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -44,7 +43,9 @@ func (in *Input) toHolder(ctx context.Context, param string) (Forward, bool) {
 
 // PassTo forwards a command to a server that must not forward it again.
 func (in *Input) PassTo(to record.ServerID, why string) Forward {
-	query := url.Values{relay.Passed: {in.Host.Server.ID().String()}}
+	query := maps.Clone(in.Query)
+	query.Del(relay.Sought)
+	query.Set(relay.Passed, in.Host.Server.ID().String())
 	if !in.Target.ID.IsZero() {
 		query.Set(client.UUIDParameter, in.Target.ID.String())
 	}

@@ -20,7 +20,7 @@ type Handler struct {
 	// Also lists the types that the answer has in place of Answer if certain parameters are given.
 	Also []reflect.Type
 
-	// At most one of Run and Serve is set. Without either, the program serves the route.
+	// Serve, if set, answers over HTTP in place of Run. Without either, the program serves the route.
 	Run   Run
 	Serve http.HandlerFunc
 	// Finish, if not nil, is the last step of a command that has succeeded. It runs on the server that the sender has asked,
@@ -81,19 +81,26 @@ func Get[Answer any](do func(context.Context, *Input) (Answer, error)) Handler {
 	return typed[None, Answer](func(ctx context.Context, in *Input) (any, error) { return do(ctx, in) })
 }
 
-// Resource returns the Handler of a route that is an Adapter. do translates the request into Calls. Unlike the routes
-// of earlier releases, it reports a change that fails without a cause as unknown, and not as refused.
+// Resource returns the Handler of a command that the receiving server runs itself, and that reads its Input.
 func Resource[Body, Answer any](do func(context.Context, *Input, Body) (Answer, error)) Handler {
 	return typed[Body, Answer](func(ctx context.Context, in *Input) (any, error) {
 		q, err := admit[Body](ctx, nil, in)
 		if err != nil {
 			return nil, err
 		}
-		answer, err := do(ctx, in, q)
-		if err != nil && in.Route.Changes {
+		return do(ctx, in, q)
+	})
+}
+
+// Strict returns h, except that a change which fails with client.CauseUnclassified has an unknown outcome. The API
+// applies it to every route that Changes something.
+func (h Handler) Strict() Handler {
+	return h.Around(func(ctx context.Context, in *Input, next Run) (any, error) {
+		report, err := next(ctx, in)
+		if err != nil {
 			err = unknownUnlessExplained(err)
 		}
-		return answer, err
+		return report, err
 	})
 }
 
@@ -104,6 +111,9 @@ func Here[Body, Report any](what string, do func(context.Context, Body) (Report,
 		q, err := admit[Body](ctx, nil, in)
 		if err == nil {
 			report, err = do(ctx, q)
+		}
+		if err == nil {
+			err = FailureIn(report, in.DryRun)
 		}
 		if err != nil {
 			in.Host.Log.Warn(FailureMessage(err), "command", what, "err", err)
@@ -125,7 +135,7 @@ func OnVolume[Body, Report any](do func(context.Context, *volume.Volume, Body) (
 			return nil, err
 		}
 		log := in.Host.Log.With("volume", v.Name())
-		what := in.Route.verb()
+		what := in.Route.Name
 		q, err := admit[Body](ctx, v, in)
 		if err == nil {
 			report, err = do(ctx, v, q)
@@ -143,9 +153,11 @@ func OnVolume[Body, Report any](do func(context.Context, *volume.Volume, Body) (
 			log.Warn(FailureMessage(err), "command", what, "err", err)
 			return nil, in.Host.withAdvice(ctx, v, err)
 		}
-		if failure := FailureIn(report, IsDryRun(&q)); failure != nil {
-			log.Warn(FailureMessage(failure), "command", what, "err", failure.Text)
-		} else if !IsDryRun(&q) {
+		if err := FailureIn(report, in.DryRun); err != nil {
+			log.Warn(FailureMessage(err), "command", what, "err", err)
+			return nil, err
+		}
+		if !in.DryRun {
 			log.Info("command done", "command", what)
 		}
 		return report, nil
@@ -196,7 +208,7 @@ func AboutVolume[Body, Report any](do func(context.Context, Target, Body) (Repor
 			report, err = do(ctx, t, q)
 		}
 		if err != nil {
-			in.Host.Log.Warn(FailureMessage(err), "command", "volume "+in.Route.verb(), "volume", t.Name, "err", err)
+			in.Host.Log.Warn(FailureMessage(err), "command", in.Route.Name, "volume", t.Name, "err", err)
 		}
 		return report, err
 	})

@@ -97,6 +97,9 @@ func (rt *Route) NeedsOf(name string, query url.Values, body any) (n Needs) {
 	if name != "" {
 		n.Volumes = []Named{{rt.PathNames, name, query.Get(client.UUIDParameter)}}
 	}
+	for _, flag := range rt.Overrides {
+		n.Right(access.Override, query.Has(flag.Name))
+	}
 	if rt.Needs.add != nil {
 		rt.Needs.add(query, body, &n)
 	}

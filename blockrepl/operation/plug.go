@@ -33,16 +33,14 @@ type Plug struct {
 	Cordoned func(ctx context.Context, r *client.CordonReport, servers []string)
 	// Moves adds what the feature still holds on a server to the report for which a drain waits.
 	Moves func(ctx context.Context, r *client.MoveReport, server string)
-	// DiscardsAtOnce reports whether the feature would delete a volume for good as soon as the volume is removed.
-	// If it cannot tell, doubt is a warning for the operator.
-	DiscardsAtOnce func(context.Context, record.VolumeID) (discards bool, doubt string)
 
 	// Status adds to this server's status, which has no volumes yet.
 	Status func(*client.Status)
 	// VolumeFacts adds to the status of a local volume before the volume is asked, so also if it hangs.
 	VolumeFacts func(*volume.Volume, *client.VolumeStatus)
-	// VolumeStatus adds to the status of a local volume that answers, and to its explanation for other servers.
-	VolumeStatus func(v *volume.Volume, st *client.VolumeStatus, away *overview.Words)
+	// VolumeStatus adds to the status of a local volume that answers. The findings that it returns must read alike on
+	// every server.
+	VolumeStatus func(*volume.Volume, *client.VolumeStatus) []client.Finding
 	// Report adds to this server's answer to a poll.
 	Report func(*overview.Report)
 	// Poll asks other servers about the wanted volumes while a poll runs. It returns what adds the answers to the result.
@@ -97,8 +95,6 @@ type Front interface {
 	Invoke(ctx context.Context, op Signature, at At, request, report any) error
 	// Serve answers the request of a Raw handler with another handler.
 	Serve(w http.ResponseWriter, r *http.Request, h Handler)
-	// PassOn has the server in the path value "server" answer r, at /v1/ and the path value "path".
-	PassOn(w http.ResponseWriter, r *http.Request)
 }
 
 // Shared returns the server's one service of type T, and builds it on first use. The first use must be in a
@@ -116,7 +112,7 @@ func Shared[T any](h *Host, build func(*server.Server) T) T {
 
 // checkGuards returns the first objection of a feature to the operation.
 func (h *Host) checkGuards(ctx context.Context, v *volume.Volume, in *Input) error {
-	if in.Route.Adapter { // its calls are checked in its place
+	if in.Route.IsAdapter(in.Query) { // its calls are checked in its place
 		return nil
 	}
 	for i := range h.Plugs {

@@ -2,6 +2,7 @@ package operation
 
 import (
 	"cmp"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -36,13 +37,16 @@ type Route struct {
 	// backup. The handler must then build its answer from what that identity may see.
 	Filtered bool
 	// Adapter marks a route that changes things only through Calls, which check the further rights and are audited in
-	// its place. It gets an entry only for a failure of its own, and no Guard sees it. See Resource.
+	// its place. It gets an entry only for a failure of its own, and no Guard sees it.
 	Adapter bool
-	// ReplacedBy is the Pattern of the route that programs should use instead. OpenAPI marks this one as deprecated.
-	ReplacedBy string
+	// StartsJob makes a request without the parameter Wait an adapter: it starts a job, which Calls the route with Wait.
+	StartsJob bool
+	// Former marks a route to which servers of 0.6.0 forward a repair. No client can send it, and it is Internal too.
+	Former bool
 
 	PathNames Naming // what {name} stands for
 	Needs     NeedsFunc
+	Overrides []Parameter // the flags of Query that need the right Override
 	Lookup    Lookup
 	// Absent, if not nil, is the answer for a volume that does not exist. Otherwise that is an error.
 	Absent any
@@ -88,12 +92,6 @@ func (rt *Route) Parameters() []Parameter {
 	return append(slices.Clone(rt.Query), Parameter{client.UUIDParameter, Text, "Reach only the volume with this uuid, whatever its name is now."})
 }
 
-// verb returns what follows the volume's name in the route's path.
-func (rt *Route) verb() string {
-	_, verb, _ := strings.Cut(rt.Pattern, "{name}/")
-	return verb
-}
-
 // Case is a kind of request that the audit trail treats differently from the others of its route.
 type Case struct {
 	name    string // "" if the request gets no entry
@@ -112,11 +110,16 @@ func When[Body any](matches func(*Body) bool, name string, events ...client.Even
 // Unaudited keeps the matching requests out of the audit trail, unless they are denied.
 func Unaudited[Body any](matches func(*Body) bool) Case { return When(matches, "") }
 
-// Command returns the name of a request, and whether it is a command that the audit trail records. A query is named by
-// its route's pattern. body may be nil.
+// IsAdapter reports whether a request with this query changes things only through Calls.
+func (rt *Route) IsAdapter(query url.Values) bool {
+	return rt.Adapter || rt.StartsJob && !query.Has(Wait.Name)
+}
+
+// Command returns the name of a request, and whether it is a command that the audit trail records, unless it is a dry
+// run or an adapter. A query is named by its route's pattern. body may be nil.
 func (rt *Route) Command(body any) (name string, audited bool) {
 	name = cmp.Or(rt.Name, rt.Pattern, "unknown request")
-	audited = rt.Changes && !rt.Adapter && (body == nil || !IsDryRun(body))
+	audited = rt.Changes
 	for _, c := range rt.Cases {
 		if c.matches(body) {
 			return cmp.Or(c.name, name), audited && c.name != ""

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -110,7 +111,7 @@ const namesListedMax = 20
 func (h *Host) CheckNotDraining(ids ...record.ServerID) error {
 	for _, id := range ids {
 		if h.Server.Healer().Profile(id).Draining {
-			return fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, id)
+			return finding.Errorf("%w: server %s is being drained; first type `%v`", replica.ErrRefused, id, finding.Run("server undrain", id.String()))
 		}
 	}
 	return nil

@@ -28,7 +28,7 @@ func (l *lab) refusal(i int, path, body string) string {
 // Bug: a drained server was called empty, although it had the only copy of a removed volume.
 func TestLastCopyOfARemovedVolumeKeepsItsServer(t *testing.T) {
 	withLab(t, 3, 2, true, func(t *testing.T, l *lab) {
-		call[client.RemoveReport](l, 0, "POST", "/v1/volumes/vol0/remove", `{"force":true}`)
+		call[client.RemoveReport](l, 0, "DELETE", "/v1/volumes/vol0?disconnect&no_majority&accept_loss", "")
 		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"a"}`)
 		l.Stop(1, true)
 		time.Sleep(5 * time.Second)
@@ -69,11 +69,11 @@ func TestFormerCopyIsNotRestored(t *testing.T) {
 
 func TestRestoreSaysWhenClientsMustWait(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
-		call[client.RemoveReport](l, 0, "POST", "/v1/volumes/vol0/remove", `{"force":true}`)
+		call[client.RemoveReport](l, 0, "DELETE", "/v1/volumes/vol0?disconnect&no_majority&accept_loss", "")
 		l.Kill(0)
 		l.Kill(1)
 		time.Sleep(5 * time.Second)
-		said := l.refusal(2, "/v1/volumes/vol0/restore", `{"force":true}`)
+		said := l.refusal(2, "/v1/volumes/vol0/restore", `{"no_majority":true}`)
 		if !strings.Contains(said, client.CodeIncomplete) || !strings.Contains(said, "blockrepl status vol0") || l.Servers[2].Volume("vol0") == nil {
 			t.Errorf("one of three servers restores: %s", said)
 		}

@@ -8,7 +8,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/team/audit"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -42,8 +41,7 @@ type auditCluster struct{ s *Server }
 func (c auditCluster) Peers() []audit.Peer {
 	var before, after []audit.Peer
 	for _, seen := range c.s.directory.View().Peers() {
-		l := c.s.host.Links.To(seen.ID)
-		p := audit.Peer{ID: seen.ID, Door: seen.Door, Linked: l != nil, Old: l != nil && !l.Can(wire.CanKeepAudit)}
+		p := audit.Peer{ID: seen.ID, Door: seen.Door, Linked: c.s.host.Links.To(seen.ID) != nil}
 		if p.ID.Compare(c.s.opt.ID) < 0 {
 			before = append(before, p)
 		} else {
@@ -84,7 +82,9 @@ func (s *Server) ActFor(ctx context.Context) (end func(effect bool)) {
 		return func(bool) {}
 	}
 	actor := audit.ActorOf(id)
-	actor.For = "" // the claim may name a volume of another project than the event's
+	if len(id.Volumes) != 1 && len(s.directory.Metadata().Projects()) > 0 {
+		actor.For = "" // the claim may name a volume of another project than the event's
+	}
 	return s.actors.Begin(actor.String(), id)
 }
 

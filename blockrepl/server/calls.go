@@ -13,7 +13,7 @@ import (
 // forwarded, so the caller chooses the server.
 var (
 	SetRoute      = relay.Route[client.SetRequest, client.SetReport]{Path: "/v1/volumes/{name}/set", Long: true}
-	SnapshotRoute = relay.Route[client.BookmarkRequest, client.BookmarkReport]{Path: "/v1/volumes/{name}/bookmark", Long: true}
+	SnapshotRoute = relay.Route[client.SnapshotRequest, client.SnapshotReport]{Path: "/v1/volumes/{name}/bookmark", Long: true}
 	RenameRoute   = relay.Route[client.RenameRequest, client.RenameReport]{Path: "/v1/volumes/{name}/rename", Long: true}
 	RemoveRoute   = relay.Route[client.RemoveRequest, client.RemoveReport]{Path: "/v1/volumes/{name}/remove", Long: true}
 )

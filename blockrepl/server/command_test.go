@@ -45,7 +45,7 @@ func TestForgetReportsItsWarningDespiteASlowLoop(t *testing.T) {
 			v.OnLoop(func() { close(hung); <-resume })
 			<-hung
 		}}
-		got, err := servertest.Command[client.ForgetReport](ctx, v, "forget", `{"server":"b","force":true}`)
+		got, err := servertest.Command[client.ForgetReport](ctx, v, "forget", `{"server":"b","no_majority":true}`)
 		close(resume)
 		st := c.Status(0)
 		if err != nil || got.Warning == "" {
@@ -76,7 +76,7 @@ func TestForgetWithoutAMajorityNamesItsRequirements(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "1 of 3 votes answer, 2 are needed; add --no-majority") {
 			t.Errorf("by a candidate: %v", err)
 		}
-		got, err := servertest.Command[client.ForgetReport](t.Context(), c.Vol(0), "forget", `{"server":"b","force":true}`)
+		got, err := servertest.Command[client.ForgetReport](t.Context(), c.Vol(0), "forget", `{"server":"b","no_majority":true}`)
 		if err != nil || !strings.HasPrefix(got.Warning, "b and c must not be promoted") || got.Waits != "" {
 			t.Errorf("by force: %+v, %v", got, err)
 		}

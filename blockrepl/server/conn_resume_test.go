@@ -94,7 +94,7 @@ func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 			synctest.Wait() // until Connect waits for the loop
 			close(thaw)
 		}()
-		c.wantNobodyLetIn(1)
+		c.WantNobodyLetIn(1)
 	})
 }
 

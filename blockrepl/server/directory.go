@@ -38,7 +38,7 @@ func (s *Server) openDirectory() (err error) {
 		dirsync.Route.Serve(s.Relay, func(ctx context.Context, q *dirsync.Request) (dirsync.Reply, error) {
 			return s.directory.Serve(ctx, relay.CallOf(ctx).From, q)
 		})
-		s.uploader.Start(s.host, s.opt.Boot, s.directory.Metadata, s.directory.View, s.directory.Put)
+		s.uploader.Start(s.host, s.directory.Metadata, s.directory.View, s.directory.Put)
 		s.archiving = destination.New(s.host, s.directory, s.uploader, o.Archive, o.OpenArchive)
 	}
 	return err
@@ -62,7 +62,7 @@ func (h directoryHost) Link(id record.ServerID) directory.Link {
 	if l == nil {
 		return directory.Link{}
 	}
-	return directory.Link{Session: l.Session(), Plain: !l.Private(), Shaky: l.IsShaky()}
+	return directory.Link{Session: l.Session(), Plain: !l.Private(), Shaky: l.IsShaky(), Wire: l.Version()}
 }
 
 func (h directoryHost) Ask(ctx context.Context, to record.ServerID, q *dirsync.Request) (dirsync.Reply, error) {

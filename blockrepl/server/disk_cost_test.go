@@ -123,7 +123,7 @@ func TestSnapshotAddsFewSyncsToASmallWrite(t *testing.T) {
 		if _, got := write(1024, 1); got < 3 || got > 3.1 {
 			t.Errorf("without a snapshot: got %.2f syncs for each write, want 3 to 3.1", got)
 		}
-		c.Must(c.Operator(0).Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "s"}))
+		c.Must(c.Operator(0).Snapshot(t.Context(), c.Volume.Name, client.SnapshotRequest{Name: "s"}))
 		if _, got := write(1024, 1); got > 3.4 {
 			t.Errorf("after a snapshot: got %.2f syncs for each write, want at most 3.4", got)
 		}

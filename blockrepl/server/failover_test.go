@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"slices"
 	"testing"
@@ -160,9 +159,9 @@ func TestVolumeOptionsReachAllServersAndPersist(t *testing.T) {
 		cl := c.Connect(0, "client")
 		cl.Write(0, servertest.Noise(r, 4096))
 		c.AwaitHealthy(0, 1)
-		set, status := servertest.Ask[client.SetReport](t, c.Servers[0], "POST", "/v1/volumes/vol0/set", `{"on_degraded":"continue","keep_bytes":12345678}`)
-		if status != http.StatusOK || set.OnDegraded != "continue" || set.KeepBytes != 12345678 {
-			t.Fatalf("set: %d %+v", status, set)
+		set, err := servertest.APIOf(c.Servers[0]).SetUnchecked(t.Context(), "vol0", client.SetRequest{OnDegraded: "continue", KeepBytes: 12345678})
+		if err != nil || set.OnDegraded != "continue" || set.KeepBytes != 12345678 {
+			t.Fatalf("set: %+v, %v", set, err)
 		}
 		c.Await(1, "aware of the new options", func(s VolumeStatus) bool { return s.OnDegraded == "continue" && s.KeepBytes == 12345678 })
 		c.Kill(1)

@@ -373,14 +373,14 @@ func TestSuddenlyFullJournalWaitsForSpace(t *testing.T) {
 	}
 }
 
-// readErrors is an image file that cannot be read while on is set.
+// readErrors is an image file whose first block cannot be read while on is set.
 type readErrors struct {
 	image.File
 	on *atomic.Bool
 }
 
 func (f *readErrors) ReadAt(p []byte, off int64) (int, error) {
-	if f.on.Load() {
+	if f.on.Load() && off < 4096 {
 		return 0, syscall.EIO
 	}
 	return f.File.ReadAt(p, off)
@@ -408,7 +408,7 @@ func TestFailedImageReadGetsNoReply(t *testing.T) {
 				c.Start(i)
 			}
 			cl := c.Connect(0, "client")
-			cl.Write(0, bytes.Repeat([]byte("1"), 4096))
+			cl.Write(0, bytes.Repeat([]byte("1"), 8192))
 			c.AwaitHealthy(0)
 			on.Store(true)
 			err := cl.ReadAt(t.Context(), make([]byte, 4096), 0)
@@ -457,7 +457,7 @@ func loseCopied(t *testing.T, found []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	logs, err := logsByName(j)
+	logs, err := servertest.LogsByName(j)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -499,6 +499,7 @@ func TestLastInSyncServerSurvivesAnUnreadableSector(t *testing.T) {
 	cl := c.Connect(0, "client")
 	one := bytes.Repeat([]byte("1"), 4096)
 	cl.Write(0, one)
+	cl.Write(8192, one)
 	c.AwaitHealthy(0, 1)
 	c.Stop(1, false)
 	if err := c.Forget(0, "b", true); err != nil {

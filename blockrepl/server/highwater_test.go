@@ -110,7 +110,7 @@ func TestWritesAfterAnAcceptedLossReachAnImageAheadOfItsJournal(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		logs, err := logsByName(j)
+		logs, err := servertest.LogsByName(j)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -367,17 +367,4 @@ func TestInitFromANonDiskIsRefused(t *testing.T) {
 			t.Errorf("the image was changed: %q, %v", b[:8], err)
 		}
 	})
-}
-
-// logsByName returns the logs of a journal, and an error if any is damaged.
-func logsByName(j *journal.Journal) (map[string]*journal.Log, error) {
-	list, err := datadir.NamedLogs(j)
-	logs := map[string]*journal.Log{}
-	for _, n := range list {
-		if n.Err != nil {
-			return nil, n.Err
-		}
-		logs[n.Name] = n.Log
-	}
-	return logs, err
 }

@@ -79,7 +79,7 @@ func (l *lab) lose(i int) {
 // replaceC heals the volume from the dead c onto d.
 func (l *lab) replaceC() {
 	l.T.Helper()
-	call[client.HealReport](l, 0, "POST", "/v1/heal", `{"servers":["c"],"all_volumes":true}`)
+	call[client.HealReport](l, 0, "POST", "/v1/heals", `{"servers":["c"],"all_volumes":true}`)
 	time.Sleep(time.Minute)
 	if v := l.poll(1); strings.Join(v.InSync, "") != "abd" {
 		l.T.Fatalf("d has not replaced c: %+v", v)
@@ -118,10 +118,4 @@ func (l *lab) withoutSums(which ...int) {
 func (l *lab) verifyAt(i int, body string) client.VerifyReport {
 	l.T.Helper()
 	return call[client.VerifyReport](l, i, "POST", "/v1/volumes/vol0/verify", body)
-}
-
-func (l *lab) metrics(i int) string {
-	rec := httptest.NewRecorder()
-	servertest.APIOf(l.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(l.T.Context(), "GET", "/metrics", nil))
-	return rec.Body.String()
 }

@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,7 +8,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -175,17 +173,8 @@ func TestUnfinishedCreationIsCleanedUp(t *testing.T) {
 
 // create is volume create, asked of server i.
 func (c *cluster) create(i int, name string, q client.CreateRequest) error {
-	body, err := json.Marshal(q)
-	if err != nil {
-		c.T.Fatal(err)
-	}
-	rec := httptest.NewRecorder()
-	servertest.APIOf(c.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(c.T.Context(), http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/create", bytes.NewReader(body)))
-	if rec.Code == http.StatusOK {
-		return nil
-	}
-	refusal := new(client.CommandError)
-	return errors.Join(json.Unmarshal(rec.Body.Bytes(), refusal), refusal)
+	_, err := c.Operator(i).Create(c.T.Context(), name, q)
+	return err
 }
 
 func TestVolumeIsCreatedOnAllItsServersOrNowhere(t *testing.T) {
@@ -325,10 +314,9 @@ func TestServerJoinsAndLeavesByLocalCommands(t *testing.T) {
 	c.ConnectTo(0, "vol1").Write(0, []byte("1"))
 	ask := func(what, body, refusal string) {
 		t.Helper()
-		rec := httptest.NewRecorder()
-		servertest.APIOf(c.Servers[2]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol1/"+what, strings.NewReader(body)))
-		if (rec.Code == http.StatusOK) != (refusal == "") || !strings.Contains(rec.Body.String(), refusal) {
-			t.Fatalf("%s %s: %d %s, want %q", what, body, rec.Code, rec.Body, refusal)
+		err := servertest.Send(t.Context(), c.Operator(2), "vol1", what, json.RawMessage(body), nil)
+		if (err == nil) != (refusal == "") || err != nil && !strings.Contains(err.Error(), refusal) {
+			t.Fatalf("%s %s: %v, want %q", what, body, err, refusal)
 		}
 	}
 	for range 2 {

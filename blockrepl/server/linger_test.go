@@ -68,12 +68,11 @@ func wantFewBatchesAfterSnapshot(t *testing.T, via int) {
 	const writes, batchesMax = 200, 20
 	synctest.Test(t, func(t *testing.T) {
 		c, cl := lingering(t)
-		c.Must(c.Operator(via).Bookmark(t.Context(), c.Vol(via).Name(), client.BookmarkRequest{Name: "s"}))
+		c.Must(c.Operator(via).Snapshot(t.Context(), c.Vol(via).Name(), client.SnapshotRequest{Name: "s"}))
 		batchEnds := []map[record.Seq]bool{{}, {}}
 		for block := range int64(writes) {
 			cl.Write(block*4096, bytes.Repeat([]byte{1, 2}, 2048))
-			time.Sleep(time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(time.Millisecond)
 			for i, ends := range batchEnds {
 				ends[c.Vol(i).Applier.Applied()] = true
 			}

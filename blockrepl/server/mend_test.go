@@ -303,7 +303,7 @@ func (c *cluster) lastOf(i int) record.Seq {
 		c.T.Fatal(err)
 	}
 	defer j.Close()
-	logs, err := logsByName(j)
+	logs, err := servertest.LogsByName(j)
 	if err != nil {
 		c.T.Fatal(err)
 	}

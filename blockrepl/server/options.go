@@ -75,6 +75,8 @@ type Options struct {
 
 	TLS      *tls.Config // between servers, mutual; nil: plain TCP
 	Insecure bool        // allows plain TCP on addresses other than loopback
+	// AdmitPeer, if not nil, may refuse a connection to Peers before its handshake.
+	AdmitPeer func(context.Context, net.Conn) error
 	// Guest, if not nil, receives connections to Peers that negotiate a TLS protocol other than the servers'
 	// own; remote admins use this. It must not block.
 	Guest func(net.Conn)
@@ -88,8 +90,6 @@ type Options struct {
 
 	Logger  *slog.Logger
 	Version string
-	// Boot identifies the host's present boot. If it is "", the backups treat a reboot like a restart.
-	Boot string
 	// OnEvent, if not nil, is called for each event added to this server's event log. It must not block.
 	OnEvent func(client.StateChange)
 
@@ -105,6 +105,8 @@ type Options struct {
 	// QuiescentSweeps is how many quiescent (unused) volumes the periodic sweep visits each second; 0 means twenty.
 	// Simulators lower it.
 	QuiescentSweeps int
+	// TinyVolumes lets a client create a volume below units.VolumeMin. Simulators set it.
+	TinyVolumes bool
 	// AfterStep, if not nil, inspects a volume's state machine after each event. Simulators check its invariants.
 	AfterStep func(*replica.Replica)
 }

@@ -61,8 +61,8 @@ func TestAnyServerAcceptsACommandForAnother(t *testing.T) {
 		c.startLinked(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		for i, s := range c.Servers {
-			set, code := servertest.Ask[client.SetReport](t, s, http.MethodPost, "/v1/volumes/vol0/set", fmt.Sprintf(`{"keep_bytes":%d}`, (64+i)<<20))
-			if code != http.StatusOK || set.KeepBytes != int64(64+i)<<20 {
+			set, code := servertest.Ask[client.VolumeResource](t, s, http.MethodPatch, "/v1/volumes/vol0", fmt.Sprintf(`{"keep_bytes":%d}`, (64+i)<<20))
+			if code != http.StatusOK || set.Set.KeepBytes != int64(64+i)<<20 {
 				t.Errorf("server %d sets an option of a volume: %d %+v", i, code, set)
 			}
 			st, code := servertest.Ask[client.Status](t, s, http.MethodGet, "/v1/servers/c/status", "")
@@ -89,7 +89,7 @@ func TestLostReplyIsNotARefusal(t *testing.T) {
 				time.Sleep(after)
 				c.Kill(0)
 			}()
-			e, code := servertest.Ask[client.CommandError](t, c.Servers[1], http.MethodPost, "/v1/volumes/vol0/rollback?uuid="+c.Vol(1).UUID().String(), `{"to":"old"}`)
+			e, code := servertest.Ask[client.CommandError](t, c.Servers[1], http.MethodPost, "/v1/volumes/vol0/rollbacks?wait&uuid="+c.Vol(1).UUID().String(), `{"to":"old"}`)
 			if code != http.StatusGatewayTimeout || e.Code != client.CodeTimeout || !strings.Contains(e.Text, "may still take effect") || e.Next != "blockrepl status vol0" {
 				t.Errorf("the master dies after %v: %d %+v", after, code, e)
 			}

@@ -95,9 +95,12 @@ func TestServerAddedWhileDownJoinsOnStart(t *testing.T) {
 				taken = made == "by a table that was taken out"
 				for _, discard := range []bool{false, true} {
 					c.appoint(0, "c", "")
-					c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return s.State == StateSuspended })
-					if _, err := c.Servers[2].Lifecycle().RemoveWith(t.Context(), lifecycle.Removal{Name: "vol0", Skip: lifecycle.Forced, Copy: true}); err != nil {
-						t.Fatal(err)
+					synctest.Wait()
+					if v := c.Servers[2].Volume("vol0"); v != nil { // unless c has set its copy aside by itself
+						c.awaitOf(v, "out", func(s VolumeStatus) bool { return s.State == StateSuspended })
+						if _, err := c.Servers[2].Lifecycle().RemoveWith(t.Context(), lifecycle.Removal{Name: "vol0", Skip: lifecycle.Forced, Copy: true}); err != nil {
+							t.Fatal(err)
+						}
 					}
 					if discard {
 						c.Servers[2].Lifecycle().Expire(t.Context(), lifecycle.RemovedKept)
@@ -223,7 +226,7 @@ func TestServerThatCannotHoldAVolumeNamesTheCause(t *testing.T) {
 		c.Kill(0)
 		c.Kill(1)
 		c.Start(2)
-		if err := c.create(2, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"c"}, Force: true}); err != nil {
+		if err := c.create(2, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"c"}, IgnoreSpace: true, NoMajority: true}); err != nil {
 			t.Fatal(err)
 		}
 		c.Kill(2)

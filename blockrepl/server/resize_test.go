@@ -52,7 +52,7 @@ func (s *slow) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (c *cluster) resize(i int, size int64, force bool) (client.ResizeReport, error) {
-	return servertest.Command[client.ResizeReport](c.T.Context(), c.Vol(i), "resize", fmt.Sprintf(`{"size_bytes":%d,"force":%t}`, size, force))
+	return servertest.Command[client.ResizeReport](c.T.Context(), c.Vol(i), "resize", fmt.Sprintf(`{"size_bytes":%d,"ignore_space":%t,"no_majority":%[2]t}`, size, force))
 }
 
 func (c *cluster) wantRefused(err error, words ...string) {
@@ -147,7 +147,7 @@ func TestResizeAtAnUnlinkedSlaveDefersToTheMaster(t *testing.T) {
 		synctest.Wait() // b stays in sync, since the policy is suspend
 		slave := c.Operator(2)
 		slave.Server = "c" // otherwise it would pass the request to the master
-		_, err := slave.Resize(t.Context(), c.Volume.Name, client.ResizeRequest{SizeBytes: 2 * servertest.VolumeSize, Force: true})
+		_, err := slave.Resize(t.Context(), c.Volume.Name, client.ResizeRequest{SizeBytes: 2 * servertest.VolumeSize, IgnoreSpace: true, NoMajority: true})
 		c.wantRefused(err, "server b: there is no link to that server from here, ask the master a")
 		for _, asked := range []int{0, 2} {
 			_, err = c.resize(asked, 2*servertest.VolumeSize, false)

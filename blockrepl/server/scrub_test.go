@@ -52,7 +52,7 @@ func TestReadsRepairRotInDifferentBlocksOfAllCopies(t *testing.T) {
 		l.awaitEvent(1, client.EventRepaired, "")
 		l.Stop(1, true)
 		l.Start(1)
-		if want := `blockrepl_volume_repaired_blocks_total{cluster="lab",volume="vol0"} 2`; !strings.Contains(l.metrics(1), want) {
+		if want := `blockrepl_volume_repaired_blocks_total{cluster="lab",volume="vol0"} 2`; !strings.Contains(l.Page(1, "/metrics"), want) {
 			t.Errorf("metrics lack %s", want)
 		}
 	})
@@ -184,7 +184,7 @@ func TestRollbackOverwritesALostBlock(t *testing.T) {
 		l.EqualImages(0, 1)
 		l.flip(0, 70000)
 		l.flip(1, 70000)
-		if _, err := l.rollback(0, `{"to":"monday","force":true}`); err != nil {
+		if _, err := l.rollback(0, `{"to":"monday","ignore_space":true,"disconnect":true}`); err != nil {
 			t.Fatal(err)
 		}
 		l.Connect(0, "client").WantRead(0, l.data)
@@ -248,7 +248,7 @@ func TestRepairedCopyLeadsOnlyIfNoOtherDoes(t *testing.T) {
 		})
 	}
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
-		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"on_degraded":"continue"}`)
+		call[client.VolumeResource](l, 0, "PATCH", "/v1/volumes/vol0", `{"on_degraded":"continue"}`)
 		l.flip(1, 70000)
 		l.verify(1, false)
 		l.Stop(0, true)
@@ -261,7 +261,7 @@ func TestRepairedCopyLeadsOnlyIfNoOtherDoes(t *testing.T) {
 func TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks(t *testing.T) {
 	for rotting := range 2 {
 		withLab(t, 4, 3, false, func(t *testing.T, l *lab) {
-			call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"heal_after_seconds":600}`)
+			call[client.VolumeResource](l, 0, "PATCH", "/v1/volumes/vol0", `{"heal_after_seconds":600}`)
 			l.flip(1-rotting, 900000) // only the rotting disk has this block
 			l.flip(2, 900000)
 			c := l.ConnectAs(rotting, volume.ClientInfo{Identity: "reader", ReadOnly: true})
@@ -286,7 +286,7 @@ func TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks(t *testing.T) {
 func TestOnlyNewDamageCondemnsADisk(t *testing.T) {
 	for _, atOnce := range []bool{true, false} {
 		withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
-			call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"scrub_every_seconds":0}`)
+			call[client.VolumeResource](l, 0, "PATCH", "/v1/volumes/vol0", `{"scrub_every_seconds":0}`)
 			const blocks, apart = 10, 3 * 4096
 			for b := int64(0); atOnce && b < blocks; b++ {
 				l.flip(1, b*apart)
@@ -308,14 +308,14 @@ func TestOnlyNewDamageCondemnsADisk(t *testing.T) {
 
 func TestScrubRunsByItselfUnlessItIsOff(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
-		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"scrub_every_seconds":0}`)
+		call[client.VolumeResource](l, 0, "PATCH", "/v1/volumes/vol0", `{"scrub_every_seconds":0}`)
 		l.flip(2, 70000)
 		l.withoutSums(1)
 		time.Sleep(3 * time.Minute)
 		if l.intact(2) {
 			t.Error("a scrub ran although it is off")
 		}
-		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"scrub_every_seconds":60}`)
+		call[client.VolumeResource](l, 0, "PATCH", "/v1/volumes/vol0", `{"scrub_every_seconds":60}`)
 		for range 2 {
 			time.Sleep(70 * time.Second)
 			l.wantIntact(2)
@@ -446,7 +446,7 @@ func TestCloneOfUncheckedBlocksGetsSums(t *testing.T) {
 		l.withoutSums(0)
 		l.Snapshot(0, "gold")
 		rec := httptest.NewRecorder()
-		servertest.APIOf(l.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "POST", "/v1/volumes/vol0/clone?wait", strings.NewReader(`{"at":"gold","to":"test"}`)))
+		servertest.APIOf(l.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "POST", "/v1/volumes/vol0/clones?wait", strings.NewReader(`{"at":"gold","to":"test"}`)))
 		clone := l.Servers[0].Volume("test")
 		if clone == nil {
 			t.Fatal(rec.Body)

@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
@@ -105,6 +106,7 @@ func NewServer(o Options) (*Server, error) {
 		Cluster: o.Cluster, ID: o.ID, DataDir: o.DataDir, JournalDir: o.JournalDir, WriteTwice: o.WriteTwice, Door: o.Door, Pool: o.Pool,
 		PeerTimeout: o.PeerTimeout, IOTimeout: o.IOTimeout, Logger: o.Logger, Jobs: runner,
 		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep, QuiescentSweeps: o.QuiescentSweeps,
+		TinyVolumes: o.TinyVolumes,
 	}, s.Relay)
 	s.uploader = uploader.NewService(o.Archive)
 	s.host.NewTailer = s.uploader.NewTailer
@@ -155,7 +157,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.projects = tenancy.New(s.host, s.directory, func() { s.membership.Reconsider() })
 	s.host.Quotas = s.projects
 	s.gateways = arbiter.New(s.host, s.directory)
-	s.shares = provision.New(s.host, s.directory, s.gateways, s.projects.OldServers)
+	s.shares = provision.New(s.host, s.directory, s.gateways)
 	s.projects.LockLeaving = s.shares.LockLeaving
 	s.membership = s.newMembership()
 	s.membership.Follow(s.host.Jobs)
@@ -246,7 +248,7 @@ func (s *Server) CheckReach(id record.ServerID) error {
 	case s.opt.TLS == nil:
 		return fmt.Errorf("server %s does not know server %s: add a [[server]] table for it on every server, and reload them", s.opt.ID, id)
 	}
-	return fmt.Errorf("server %s does not know server %s: type `blockrepl server invite %s ADDRESS` where the CA is, or add a [[server]] table for it on every server, and reload them", s.opt.ID, id, id)
+	return finding.Errorf("server %s does not know server %s: type `%v` where the CA is, or add a [[server]] table for it on every server, and reload them", s.opt.ID, id, finding.Run("server invite", id.String(), "ADDRESS"))
 }
 
 // Stop shuts down in the order documented on Server. With handover, a master first asks a live in-sync slave
@@ -358,8 +360,8 @@ func (s *Server) newLinks() *peer.Links {
 	return peer.New(peer.Config{
 		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.host.Data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
 		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, Silence: s.opt.Silence, TLS: s.opt.TLS,
-		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
-		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.onUnknownVolume,
+		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger, Upgraded: s.directory.Upgraded,
+		Admit: s.opt.AdmitPeer, Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.onUnknownVolume,
 		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck(); s.audit.LinkUp() },
 		Volumes: s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
 	})

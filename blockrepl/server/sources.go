@@ -61,7 +61,7 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store objstore.Store, key a
 
 // BorrowSnapshot opens snapshot b for reading, like pointintime.Service.BorrowSnapshot. If this server does not have
 // the volume, it reads the snapshot from another server.
-func (s *Server) BorrowSnapshot(ctx context.Context, volume string, id record.VolumeID, b client.Bookmark) (*pointintime.Reader, error) {
+func (s *Server) BorrowSnapshot(ctx context.Context, volume string, id record.VolumeID, b client.Snapshot) (*pointintime.Reader, error) {
 	if v := s.VolumeByID(id); v != nil {
 		return v.PointInTime().BorrowSnapshot(ctx, b)
 	}

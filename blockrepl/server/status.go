@@ -31,7 +31,7 @@ func (s *Server) Links() []client.LinkStatus {
 		l := client.LinkStatus{Server: id.String()}
 		if next := s.host.Links.Advice(id); next.Text != "" {
 			l.Next = next.Text
-			l.Advice = &next
+			l.Advice = next
 		}
 		l.Reason, _ = s.host.Links.Status(id)
 		if up := s.host.Links.To(id); up != nil {

@@ -2,7 +2,6 @@ package server_test
 
 import (
 	"context"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -21,9 +20,9 @@ func TestPromotingTheMasterReturnsAReport(t *testing.T) {
 	c.AwaitHealthy(0, 1, 2)
 	promote := func(body string) client.PromoteReport {
 		t.Helper()
-		rep, code := servertest.Ask[client.PromoteReport](t, c.Servers[0], "POST", "/v1/volumes/vol0/promote", body)
-		if code != http.StatusOK || rep.Candidate != "a" || len(rep.Servers) != 3 {
-			t.Errorf("promote %s: %d %+v", body, code, rep)
+		rep, err := servertest.Command[client.PromoteReport](t.Context(), c.Vol(0), "promote", body)
+		if err != nil || rep.Candidate != "a" || len(rep.Servers) != 3 {
+			t.Errorf("promote %s: %+v, %v", body, rep, err)
 		}
 		return rep
 	}
@@ -59,7 +58,7 @@ func TestHungVolumeStillAnswersCommands(t *testing.T) {
 		<-hung
 		defer close(resume)
 		for what, body := range map[string]string{
-			"promote": `{}`, "forget": `{"server":"b"}`, "resolve": `{"keep":"a"}`, "resize": `{"size_bytes":512}`, "set": `{}`,
+			"promote": `{}`, "forget": `{"server":"b"}`, "resolve": `{"keep":"a"}`, "resize": `{"size_bytes":512}`, "set": `{"label":"x"}`,
 			"verify": `{}`, "init": `{"content":"keep"}`, "drop": `{}`,
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -70,11 +70,7 @@ func passBadSector(t *testing.T, servers int) {
 	for i := range servers {
 		c.Start(i)
 	}
-	defer func() {
-		for i := range c.Servers {
-			c.Kill(i)
-		}
-	}()
+	defer c.KillAll()
 	cl := c.Connect(0, "client")
 	defer cl.Close()
 	cl.Write(0, bytes.Repeat([]byte("1"), 1<<20))

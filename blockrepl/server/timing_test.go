@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"net/http/httptest"
 	"regexp"
 	"strconv"
 	"strings"
@@ -80,10 +79,9 @@ func TestMetricsTimeEachStage(t *testing.T) {
 	}
 	cl.Read(0, 4096)
 	c.AwaitHealthy(0, 1, 2)
-	rec := httptest.NewRecorder()
-	servertest.APIOf(c.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+	metrics := c.Page(0, "/metrics")
 	value := func(name string) float64 {
-		m := regexp.MustCompile(`(?m)^blockrepl_` + regexp.QuoteMeta(name) + ` (\S+)$`).FindStringSubmatch(rec.Body.String())
+		m := regexp.MustCompile(`(?m)^blockrepl_` + regexp.QuoteMeta(name) + ` (\S+)$`).FindStringSubmatch(metrics)
 		if m == nil {
 			t.Errorf("metrics lack %s", name)
 			return 0
@@ -114,7 +112,7 @@ func TestMetricsTimeEachStage(t *testing.T) {
 	for _, le := range []string{"1.6e-05", "0.001024", "16.777216"} { // dashboards depend on the bounds
 		value(`volume_commit_seconds_bucket{cluster="lab",volume="vol0",le="` + le + `"}`)
 	}
-	if strings.Contains(rec.Body.String(), `kind="trim"`) {
+	if strings.Contains(metrics, `kind="trim"`) {
 		t.Error("metrics have a histogram of trims, although there were none")
 	}
 	// Each write is as slow as the slowest server.
@@ -135,11 +133,10 @@ func TestOnlyTheMasterReportsTheLagOfCopies(t *testing.T) {
 	}
 	c.AwaitHealthy(0, 1)
 	for i, want := range []string{"b", "", ""} {
-		rec := httptest.NewRecorder()
-		servertest.APIOf(c.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+		metrics := c.Page(i, "/metrics")
 		for _, name := range []string{"records", "bytes", "seconds"} {
 			var peers string
-			for _, m := range regexp.MustCompile(`blockrepl_peer_lag_`+name+`\{.*peer="(.)"`).FindAllStringSubmatch(rec.Body.String(), -1) {
+			for _, m := range regexp.MustCompile(`blockrepl_peer_lag_`+name+`\{.*peer="(.)"`).FindAllStringSubmatch(metrics, -1) {
 				peers += m[1]
 			}
 			if peers != want {

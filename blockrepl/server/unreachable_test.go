@@ -1,7 +1,7 @@
 package server_test
 
 import (
-	"net/http/httptest"
+	"encoding/json"
 	"os"
 	"slices"
 	"strings"
@@ -41,9 +41,8 @@ func (c *cluster) wantUnreachable(i int, reason string) client.ClusterStatus {
 	if list, _ := servertest.Ask[client.VolumeList](c.T, c.Servers[i], "GET", "/v1/volumes", ""); len(list.Volumes) != 1 || list.Volumes[0].State != client.StateUnreachable {
 		c.T.Errorf("server %d lists %+v", i, list.Volumes)
 	}
-	metrics := httptest.NewRecorder()
-	servertest.APIOf(c.Servers[i]).ServeHTTP(metrics, httptest.NewRequestWithContext(c.T.Context(), "GET", "/metrics", nil))
-	if !strings.Contains(metrics.Body.String(), `state="unreachable",volume="vol0"} 1`) {
+	metrics := c.Page(i, "/metrics")
+	if !strings.Contains(metrics, `state="unreachable",volume="vol0"} 1`) {
 		c.T.Errorf("the metrics of server %d do not call vol0 unreachable", i)
 	}
 	return st
@@ -86,11 +85,11 @@ func TestForcedRemovalOffersARestoreOnlyIfDataMayBeLeft(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			if name == "retired" {
-				if no, status := servertest.Ask[client.CommandError](t, c.Servers[1], "POST", "/v1/retire", `{"server":"a","force":true}`); status != 200 {
+				if no, status := servertest.Ask[client.CommandError](t, c.Servers[1], "POST", "/v1/retire", `{"server":"a","no_majority":true,"accept_loss":true}`); status != 200 {
 					t.Fatal(no.Error())
 				}
 			}
-			if r, status := servertest.Ask[client.RemoveReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/remove", `{"force":true}`); status != 200 || (r.KeptSeconds == 0) != lost {
+			if r, status := servertest.Ask[client.RemoveReport](t, c.Servers[1], "DELETE", "/v1/volumes/vol0?disconnect&no_majority&accept_loss", ""); status != 200 || (r.KeptSeconds == 0) != lost {
 				t.Errorf("its server is %s: status %d, %+v", name, status, r)
 			}
 		})
@@ -131,7 +130,7 @@ func TestServerWithoutItsDiskCreatesNoEmptyVolume(t *testing.T) {
 }
 
 func TestSectionDoesNotBringBackAVolumeThatWasGivenUpOrRenamed(t *testing.T) {
-	for _, command := range [][2]string{{"remove", `{"force":true}`}, {"rename", `{"to":"other"}`}} {
+	for _, command := range [][2]string{{"remove", `{"disconnect":true,"no_majority":true}`}, {"rename", `{"to":"other"}`}} {
 		t.Run(command[0], func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := soleCopy(t)
@@ -139,9 +138,7 @@ func TestSectionDoesNotBringBackAVolumeThatWasGivenUpOrRenamed(t *testing.T) {
 					c.replace(0)
 					time.Sleep(time.Minute)
 				}
-				if no, status := servertest.Ask[client.CommandError](t, c.Servers[1], "POST", "/v1/volumes/vol0/"+command[0], command[1]); status != 200 {
-					t.Fatal(no.Error())
-				}
+				c.Must(nil, servertest.Send(t.Context(), c.Operator(1), "vol0", command[0], json.RawMessage(command[1]), nil))
 				time.Sleep(5 * time.Minute) // until the old name is free
 				c.replace(0)
 				time.Sleep(time.Minute)

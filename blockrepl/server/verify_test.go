@@ -142,10 +142,10 @@ func TestTieStandsUntilAPersonChooses(t *testing.T) {
 					t.Errorf("server %d is %s: %s; next: %s", i, st.State, st.Reason, st.Next)
 				}
 			}
-			if want := `blockrepl_volume_verify_different_bytes{cluster="lab",volume="vol0"} 4096`; !strings.Contains(l.metrics(1), want) {
+			if want := `blockrepl_volume_verify_different_bytes{cluster="lab",volume="vol0"} 4096`; !strings.Contains(l.Page(1, "/metrics"), want) {
 				t.Errorf("metrics lack %s", want)
 			}
-			if rep := call[client.PromoteReport](l, 1, "POST", "/v1/volumes/vol0/promote", ""); rep.Allowed || rep.Needs != "--accept-damage" {
+			if rep, err := l.Operator(1).Promote(t.Context(), "vol0", client.PromoteRequest{}); err != nil || rep.Allowed || rep.Needs != "--accept-damage" {
 				t.Errorf("promote of b: %+v", rep)
 			}
 			if rep := l.verifyAt(1, body); !rep.Repaired {
@@ -190,7 +190,7 @@ func TestCopyOfUncheckedBlocksAddsNoVote(t *testing.T) {
 
 func TestDrainComparesUncheckedCopiesFirst(t *testing.T) {
 	withLab(t, 4, 3, false, func(t *testing.T, l *lab) {
-		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"scrub_every_seconds":0}`)
+		call[client.VolumeResource](l, 0, "PATCH", "/v1/volumes/vol0", `{"scrub_every_seconds":0}`)
 		l.withoutSums(0, 1, 2)
 		l.flip(0, 70000)
 		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"c"}`)
@@ -204,7 +204,7 @@ func TestDrainComparesUncheckedCopiesFirst(t *testing.T) {
 
 func TestTieHoldsUpADrainAndARemoval(t *testing.T) {
 	withLab(t, 3, 2, false, func(t *testing.T, l *lab) {
-		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"on_degraded":"continue"}`)
+		call[client.VolumeResource](l, 0, "PATCH", "/v1/volumes/vol0", `{"on_degraded":"continue"}`)
 		l.tie(1)
 		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"a"}`)
 		time.Sleep(time.Minute)
@@ -222,7 +222,7 @@ func TestTieHoldsUpADrainAndARemoval(t *testing.T) {
 func TestStopAfterATieLeavesTheVolumeAvailable(t *testing.T) {
 	for policy, servers := range map[string]int{"majority": 3, "continue": 2} {
 		withLab(t, servers, 2, true, func(t *testing.T, l *lab) {
-			call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"on_degraded":"`+policy+`"}`)
+			call[client.VolumeResource](l, 0, "PATCH", "/v1/volumes/vol0", `{"on_degraded":"`+policy+`"}`)
 			l.tie(1)
 			l.Stop(0, true)
 			l.Await(1, "master", func(s VolumeStatus) bool { return s.Role == "master" })

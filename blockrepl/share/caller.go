@@ -11,9 +11,9 @@ import (
 // The operations that this package calls.
 var (
 	showOp   = operation.RefTo[operation.None, client.ShareStatus]("GET " + sharePath)
-	createOp = operation.RefTo[client.CreateShareRequest, client.ShareReport]("share create")
-	setOp    = operation.RefTo[client.SetShareRequest, client.ShareReport]("share set")
-	removeOp = operation.RefTo[client.RemoveShareRequest, client.ShareReport]("share remove")
+	createOp = operation.RefTo[client.ShareSettings, client.ShareReport]("share create")
+	setOp    = operation.RefTo[client.ShareSettings, client.ShareReport]("share set")
+	removeOp = operation.RefTo[operation.None, client.ShareReport]("share remove")
 )
 
 // caller calls the operations on shares from Go. It implements nodelist.Shares.
@@ -22,22 +22,26 @@ type caller struct {
 	id   record.VolumeID // if set, the calls reach only this volume
 }
 
-func callerOf(in *operation.Input) caller { return caller{in.Host, in.At().ID} }
-
 func (c caller) at(volume string) operation.At { return operation.At{Volume: volume, ID: c.id} }
 
 func (c caller) Share(ctx context.Context, volume string) (client.ShareStatus, error) {
 	return operation.Call(ctx, c.host, showOp, c.at(volume), operation.None{})
 }
 
+// CreateShare sends the fields that the share of a claim has.
 func (c caller) CreateShare(ctx context.Context, volume string, q client.CreateShareRequest) (client.ShareReport, error) {
-	return operation.Call(ctx, c.host, createOp, c.at(volume), q)
+	at := c.at(volume)
+	at.Query = operation.Flags(map[operation.Parameter]bool{noWait: q.NoWait})
+	return operation.Call(ctx, c.host, createOp, at, client.ShareSettings{Kind: q.Kind, Port: q.Port, FileSystem: q.FileSystem, Encrypted: &q.Encrypted,
+		Initiators: q.Initiators, LeaseSeconds: &q.LeaseSeconds, Secret: &q.Secret})
 }
 
 func (c caller) SetShare(ctx context.Context, volume string, q client.SetShareRequest) (client.ShareReport, error) {
-	return operation.Call(ctx, c.host, setOp, c.at(volume), q)
+	return operation.Call(ctx, c.host, setOp, c.at(volume), q.Settings())
 }
 
-func (c caller) RemoveShare(ctx context.Context, volume string, q client.RemoveShareRequest) (client.ShareReport, error) {
-	return operation.Call(ctx, c.host, removeOp, c.at(volume), q)
+func (c caller) DeleteShare(ctx context.Context, volume string, q client.RemoveShareRequest) (client.ShareReport, error) {
+	at := c.at(volume)
+	at.Query = operation.Flags(map[operation.Parameter]bool{disconnect: q.Disconnect})
+	return operation.Call(ctx, c.host, removeOp, at, operation.None{})
 }

@@ -10,7 +10,7 @@ import (
 
 // guards returns the objections to the operations that replace a volume's content, or change its size.
 func (s *service) guards() map[string]operation.Guard {
-	return map[string]operation.Guard{"volume resize": s.checkResize, "volume init": s.checkUnshared, "snapshot rollback": s.checkUnshared}
+	return map[string]operation.Guard{"volume set": s.checkResize, "volume init": s.checkUnshared, "snapshot rollback": s.checkUnshared}
 }
 
 func (s *service) checkUnshared(_ context.Context, v *volume.Volume, _ *operation.Input) error {
@@ -21,9 +21,9 @@ func (s *service) checkUnshared(_ context.Context, v *volume.Volume, _ *operatio
 }
 
 func (s *service) checkResize(_ context.Context, v *volume.Volume, in *operation.Input) error {
-	q, ok := in.Body.(*client.ResizeRequest)
-	if v == nil || !ok {
+	q, ok := in.Body.(*client.VolumeResource)
+	if !ok || q.SizeBytes == nil {
 		return nil
 	}
-	return s.host.Server.Shares().CheckResize(v, q.SizeBytes)
+	return s.host.Server.Shares().CheckResize(v, *q.SizeBytes)
 }

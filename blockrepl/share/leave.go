@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
@@ -21,7 +22,7 @@ func (s *service) addShareMoves(ctx context.Context, r *client.MoveReport, serve
 			continue
 		}
 		m := client.CopyMove{Volume: held.Volume, From: server, Cause: roster.Drain.String(), State: client.MoveBlocked,
-			Reason: "no other gateway has taken its share", Next: "blockrepl share show " + held.Volume}
+			Reason: "no other gateway has taken its share", Next: finding.Run("share show", held.Volume).Text}
 		if held.State == client.ShareMoving {
 			m.State = client.MoveWaiting
 			m.Reason = "its share is moving"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
@@ -31,9 +30,5 @@ func (s *service) changeNodes(ctx context.Context, in *operation.Input, q client
 		return r, err
 	}
 	defer s.host.Server.Directory().Lock(ctx, "change the nodes of "+id.String())()
-	r, err = nodelist.Apply(ctx, caller{s.host, id}, in.Target.Name, q)
-	if client.CauseOf(err) == "" && client.IsRefusal(err) { // a master of 0.5.0 gives no cause
-		err = fault.Because(client.CauseState, err)
-	}
-	return r, err
+	return nodelist.Apply(ctx, caller{s.host, id}, in.Target.Name, q)
 }

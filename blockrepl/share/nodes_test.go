@@ -1,15 +1,11 @@
 package share_test
 
 import (
-	"net/http"
-	"net/http/httptest"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/share/nodelist"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -39,35 +35,23 @@ func TestNodesThatComeAtOnceAreAllAdmitted(t *testing.T) {
 	})
 }
 
-// withoutNodesRoute is an API that lacks the route, as that of 0.5.0 does.
-type withoutNodesRoute struct{ http.Handler }
-
-func (h withoutNodesRoute) RoundTrip(r *http.Request) (*http.Response, error) {
-	r = r.Clone(r.Context())
-	r.URL.Path = strings.Replace(r.URL.Path, "/share/nodes", "/share/unknown", 1)
-	w := httptest.NewRecorder()
-	h.ServeHTTP(w, r)
-	return w.Result(), nil
-}
-
-func TestShareExistsWhileItHasNodesOnNewAndOldServers(t *testing.T) {
+func TestShareExistsWhileItHasNodes(t *testing.T) {
 	withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *servertest.Gateways) {
 		ctx := t.Context()
-		for _, a := range []*client.Client{c.Operator(2), client.NewWithTransport("test", withoutNodesRoute{servertest.APIOf(c.Servers[2])})} {
-			for _, q := range []client.ShareNodesRequest{{Add: "n0"}, {Add: "n1"}, {Add: "n1"}, {Remove: "n0"}} {
-				c.Must(nodelist.Send(ctx, a, "v", q))
-			}
-			wantNodes(c, "n1")
-			for _, want := range []bool{true, false} {
-				if r, err := nodelist.Send(ctx, a, "v", client.ShareNodesRequest{Remove: "n1"}); err != nil || r.Removed != want {
-					t.Errorf("got %+v, %v; want removed to be %t", r, err, want)
-				}
-			}
-
-			c.Must(a.PutShare(ctx, "v", files, plain))
-			c.WantCause(client.CauseExists)(nodelist.Send(ctx, a, "v", client.ShareNodesRequest{Add: "n0"}))
-			c.Must(nodelist.Send(ctx, a, "v", client.ShareNodesRequest{RemoveAll: true}))
-			c.Must(a.DeleteShare(ctx, "v", client.RemoveShareRequest{})) // the operator's share has stayed
+		a := c.Operator(2)
+		for _, q := range []client.ShareNodesRequest{{Add: "n0"}, {Add: "n1"}, {Add: "n1"}, {Remove: "n0"}} {
+			c.Must(a.ChangeShareNodes(ctx, "v", q))
 		}
+		wantNodes(c, "n1")
+		for _, want := range []bool{true, false} {
+			if r, err := a.ChangeShareNodes(ctx, "v", client.ShareNodesRequest{Remove: "n1"}); err != nil || r.Removed != want {
+				t.Errorf("got %+v, %v; want removed to be %t", r, err, want)
+			}
+		}
+
+		c.Must(a.PutShare(ctx, "v", files, plain))
+		c.WantCause(client.CauseExists)(a.ChangeShareNodes(ctx, "v", client.ShareNodesRequest{Add: "n0"}))
+		c.Must(a.ChangeShareNodes(ctx, "v", client.ShareNodesRequest{RemoveAll: true}))
+		c.Must(a.DeleteShare(ctx, "v", client.RemoveShareRequest{})) // the operator's share has stayed
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -40,31 +41,29 @@ func (s *service) shareRoutes() []operation.Route {
 			return aboutShare(ctx, s, in.Target, func(id record.VolumeID) (client.ShareStatus, error) { return s.host.Server.Shares().Show(ctx, id) })
 		}),
 	}, {
-		Name: "share create", ReplacedBy: "PUT " + sharePath,
-		Pattern: "POST /v1/volumes/{name}/share/create", Action: access.Share, Changes: true, Secret: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
-		Summary: "Export a volume by NFS, iSCSI or NVMe/TCP. A share with an address needs the right manage-shares.",
-		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.CreateShareRequest) (client.ShareReport, error) {
-			return s.host.Server.Shares().Create(ctx, v, q)
-		}),
-		Needs: operation.InBody(func(q *client.CreateShareRequest, n *operation.Needs) {
-			n.Right(access.ManageShares, sharespec.NeedsAdmin(&q.ShareSpec))
-			n.Right(access.Override, q.NoMajority, q.ClientsStopped)
-		}),
-	}, {
-		Name: "share set", ReplacedBy: "PATCH " + sharePath,
-		Pattern: "POST /v1/volumes/{name}/share/set", Action: access.Share, Changes: true, Secret: true,
-		Summary: "Change who may use a share. A share with an address needs the right manage-shares.",
-		Handler: shareCommand(s, (*provision.Service).Set),
-		Needs: operation.InBody(func(q *client.SetShareRequest, n *operation.Needs) {
-			n.Right(access.Override, q.NoMajority)
+		Name: "share create", Events: []client.EventKind{client.EventShareCreated},
+		Pattern: "PUT " + sharePath, Action: access.Share, Changes: true, Secret: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
+		Summary:   "Export a volume by NFS, iSCSI or NVMe/TCP. A share with an address needs the right manage-shares.",
+		Query:     []operation.Parameter{operation.DryRun, operation.NoMajority, clientsStopped, noWait, existsOK},
+		Overrides: []operation.Parameter{operation.NoMajority, clientsStopped},
+		Handler:   operation.OnVolume(s.putShare),
+		Needs: operation.InBody(func(q *client.ShareSettings, n *operation.Needs) {
+			n.Right(access.ManageShares, sharespec.NeedsAdmin(&client.ShareSpec{Address: q.Address, Port: q.Port}))
 		}),
 	}, {
-		Name:    "share move",
+		Name: "share set", Events: []client.EventKind{client.EventShareChanged},
+		Pattern: "PATCH " + sharePath, Action: access.Share, Changes: true, Secret: true,
+		Summary:   "Change who may use a share. A share with an address needs the right manage-shares.",
+		Query:     []operation.Parameter{operation.DryRun, operation.NoMajority},
+		Overrides: []operation.Parameter{operation.NoMajority},
+		Handler:   shareCommand(s, patchShare),
+	}, {
+		Name: "share move", Events: []client.EventKind{client.EventShareMoved},
 		Pattern: "POST /v1/volumes/{name}/share/move", Action: access.Share, Changes: true,
 		Summary: "Hand a share to another gateway. A share with an address needs the right manage-shares.",
 		Handler: shareCommand(s, (*provision.Service).Move),
 	}, {
-		Name:    "share stop",
+		Name: "share stop", Events: []client.EventKind{client.EventShareStopped},
 		Pattern: "POST /v1/volumes/{name}/share/stop", Action: access.Share, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Stop serving a share, and keep its settings. A share with an address needs the right manage-shares.",
 		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.StopShareRequest) (client.ShareReport, error) {
@@ -74,7 +73,7 @@ func (s *service) shareRoutes() []operation.Route {
 			n.Right(access.Override, q.Disconnect, q.NoMajority)
 		}),
 	}, {
-		Name:    "share start",
+		Name: "share start", Events: []client.EventKind{client.EventShareStarted},
 		Pattern: "POST /v1/volumes/{name}/share/start", Action: access.Share, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Serve a stopped share again. A share with an address needs the right manage-shares.",
 		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.StartShareRequest) (client.ShareReport, error) {
@@ -84,13 +83,12 @@ func (s *service) shareRoutes() []operation.Route {
 			n.Right(access.Override, q.ClientsStopped, q.NoMajority)
 		}),
 	}, {
-		Name: "share remove", ReplacedBy: "DELETE " + sharePath,
-		Pattern: "POST /v1/volumes/{name}/share/remove", Action: access.Share, Changes: true,
-		Summary: "Remove a share, but not its volume. A share with an address needs the right manage-shares.",
-		Handler: shareCommand(s, (*provision.Service).Remove),
-		Needs: operation.InBody(func(q *client.RemoveShareRequest, n *operation.Needs) {
-			n.Right(access.Override, q.Disconnect, q.NoMajority)
-		}),
+		Name: "share remove", Events: []client.EventKind{client.EventShareRemoved},
+		Pattern: "DELETE " + sharePath, Action: access.Share, Changes: true,
+		Summary:   "Remove a share, but not its volume. A share with an address needs the right manage-shares.",
+		Query:     []operation.Parameter{operation.DryRun, operation.NoMajority, disconnect},
+		Overrides: []operation.Parameter{operation.NoMajority, disconnect},
+		Handler:   shareCommand(s, deleteShare),
 	}}
 }
 
@@ -125,7 +123,7 @@ func (s *service) sharedVolume(ctx context.Context, t operation.Target) (record.
 	case len(holders) == 1:
 		return holders[0].ID, nil
 	case len(holders) > 1:
-		return t.ID, fault.Because(client.CauseAmbiguous, fmt.Errorf("%w: several volumes have the name %q; see `blockrepl status`", replica.ErrRefused, t.Name))
+		return t.ID, fault.Because(client.CauseAmbiguous, finding.Errorf("%w: several volumes have the name %q; see `%v`", replica.ErrRefused, t.Name, finding.Run("status")))
 	case lacking: // --no-majority would not help
 		return t.ID, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s knows no volume %q, but may have missed it: %s; %s", replica.ErrRefused, s.host.Server.ID(), t.Name, few.Reason(), few.Next()))
 	case stale != nil:

@@ -27,5 +27,5 @@ func Plug(h *operation.Host) operation.Plug {
 }
 
 func (s *service) routes() []operation.Route {
-	return slices.Concat(s.gatewayRoutes(), s.shareRoutes(), s.resourceRoutes(), s.nodeRoutes())
+	return slices.Concat(s.gatewayRoutes(), s.shareRoutes(), s.nodeRoutes())
 }

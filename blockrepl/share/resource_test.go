@@ -12,7 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
-	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -120,44 +120,31 @@ func TestAnswerForADormantShareSaysHowToCreateIt(t *testing.T) {
 	})
 }
 
-func TestOnlyKnownClientsOfARemovedShareBlockItsSerial(t *testing.T) {
-	known := []netip.Addr{netip.MustParseAddr("10.0.0.7")}
-	for _, row := range []struct {
-		name                              string
-		clients                           []netip.Addr
-		dormant, stopped, refused, warned bool
-	}{
-		{name: "removed under clients", clients: known, refused: true},
-		{name: "removed while its clients were unknown", warned: true},
-		{name: "made dormant under clients", clients: known, dormant: true, refused: true},
-		{name: "made dormant while its clients were unknown", dormant: true, warned: true},
-		{name: "dormant with stopped clients", clients: known, dormant: true, stopped: true},
-	} {
-		t.Run(row.name, func(t *testing.T) {
-			withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *servertest.Gateways) {
-				ctx, a := t.Context(), c.Operator(0)
-				dir, id := c.Servers[0].Directory(), c.Servers[0].Volume("v").UUID()
-				earlier, err := a.PutShare(ctx, "v", files, client.ShareFlags{DryRun: true})
-				c.Must(nil, err)
-				if row.dormant {
-					c.Servers[0].Shares().Remember(id, &earlier.Share)
-				}
-				c.Must(nil, dir.Commit(ctx, false, sharemeta.EditStranded(dir.Metadata(), id, func([]sharemeta.StrandedShare) []sharemeta.StrandedShare {
-					return []sharemeta.StrandedShare{{Serial: earlier.Serial, Clients: row.clients, Replaced: true}}
-				})...))
-				synctest.Wait()
-
-				same := files
-				same.Serial = earlier.Serial
-				got, err := a.PutShare(ctx, "v", same, client.ShareFlags{ClientsStopped: row.stopped})
-				if row.refused {
-					c.WantCause(client.CauseNeedsOverride)(got, err)
-				} else if err != nil || strings.Contains(strings.Join(got.Warnings, "\n"), "can corrupt") != row.warned {
-					t.Errorf("got the warnings %q and %v, want %+v", got.Warnings, err, row)
-				}
-			})
-		})
-	}
+// Bug: an earlier share's serial or target only gave a warning, unless the removal had seen clients.
+func TestEarlierSerialOrTargetNeedsTheOperatorsWord(t *testing.T) {
+	disk := client.ShareSettings{Kind: client.ShareISCSI, Address: files.Address, Initiators: []string{"iqn.2026-01.com.example:host1"}}
+	named := disk
+	named.Target = "iqn.2026-01.com.example:disk"
+	serial := disk
+	serial.Serial = strings.Repeat("a", 32)
+	generated := disk
+	generated.Target = sharespec.Target(disk.Kind, "elsewhere", serial.Serial)
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *servertest.Gateways) {
+		ctx, a := t.Context(), c.Operator(0)
+		needsWord := func(s client.ShareSettings) {
+			t.Helper()
+			c.WantCause(client.CauseNeedsOverride)(a.PutShare(ctx, "v", s, client.ShareFlags{DryRun: true}))
+			c.WantCause(client.CauseNeedsOverride)(a.PutShare(ctx, "v", s, plain))
+			c.Must(a.PutShare(ctx, "v", s, client.ShareFlags{ClientsStopped: true}))
+			c.Must(a.DeleteShare(ctx, "v", client.RemoveShareRequest{}))
+		}
+		needsWord(serial)
+		needsWord(generated)
+		c.Must(a.PutShare(ctx, "v", named, plain))
+		c.Must(a.DeleteShare(ctx, "v", client.RemoveShareRequest{}))
+		needsWord(named)
+		needsWord(named)
+	})
 }
 
 func TestEachChangeOfAResourceHasOneTrueAuditEntry(t *testing.T) {

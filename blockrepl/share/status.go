@@ -2,10 +2,8 @@ package share
 
 import (
 	"context"
-	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -13,22 +11,8 @@ import (
 
 // poll asks the masters about the shares of the wanted volumes.
 func (s *service) poll(ctx context.Context, wanted func(name string, id record.VolumeID) bool) func(*client.ClusterStatus) {
-	var list client.ShareList
-	list.Shares, list.Dormant = s.host.Server.Shares().Known(ctx, wanted)
-	return func(st *client.ClusterStatus) { s.addSharesToStatus(st, &list) }
-}
-
-// addSharesToStatus adds the shares to st, and marks the servers that ignore them.
-func (s *service) addSharesToStatus(st *client.ClusterStatus, list *client.ShareList) {
-	st.Shares = list.Shares
-	st.DormantShares = list.Dormant
-	if len(list.Shares) == 0 {
-		return
-	}
-	old := roster.Strings(s.host.Server.Projects().OldServers())
-	for i := range st.Servers {
-		st.Servers[i].IgnoresShares = slices.Contains(old, st.Servers[i].Server)
-	}
+	shares, dormant := s.host.Server.Shares().Known(ctx, wanted)
+	return func(st *client.ClusterStatus) { st.Shares, st.DormantShares = shares, dormant }
 }
 
 // addSharesToList marks the volumes that have a share.

@@ -29,6 +29,7 @@ const (
 	absentEvery = 7
 	// One of those in quiescingEvery lets the volume rest. Such a schedule is several times as long.
 	quiescingEvery = 11
+	detoursEvery   = 3 // one of those in so many has detours
 	absentFrom     = 1 << 40
 	// progressEvery is how often a campaign with -failures reports progress.
 	progressEvery = 5 * time.Minute
@@ -56,6 +57,7 @@ func TestSchedules(t *testing.T) {
 		opt.Coverage = c.coverage
 		opt.Absent = opt.Absent || hasAbsent(c.first+uint64(c.played))
 		opt.Quiescing = opt.Quiescing || isQuiescing(c.first+uint64(c.played))
+		opt.Detours = opt.Detours || hasDetours(c.first+uint64(c.played))
 		s := New(c.first+uint64(c.played), opt)
 		f := s.Run()
 		if f == nil && s.Seed%judgeEvery == 0 {
@@ -80,6 +82,7 @@ func TestSchedules(t *testing.T) {
 }
 
 func hasAbsent(seed uint64) bool   { return seed > absentFrom && seed%absentEvery == 0 }
+func hasDetours(seed uint64) bool  { return seed > absentFrom && seed%detoursEvery == 0 }
 func isQuiescing(seed uint64) bool { return seed > absentFrom && seed%quiescingEvery == 0 }
 
 // campaign holds the totals of TestSchedules.
@@ -153,6 +156,9 @@ func report(f *Failure, opt Options) string {
 		}
 		if opt.Quiescing {
 			line += " -restful"
+		}
+		if opt.Detours {
+			line += " -detours"
 		}
 		if opt.Absent {
 			line += " -absent"

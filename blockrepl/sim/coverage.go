@@ -81,6 +81,9 @@ const (
 	ntUnquiesced                 // a silent link woke a quiescent volume
 	ntKnown                      // a resync that knew the image's last state received a sector
 	ntHangHeard                  // a link carried news about a hung journal
+	ntPassed                     // a slave passed records on
+	ntDeclined                   // a slave declined to pass records on
+	ntMissed                     // a slave waited in vain for a relay
 	notables
 )
 
@@ -90,7 +93,7 @@ var notableNames = [notables]string{"two lines", "accepted loss", "wrong old-mas
 	"image fsync failed", "fsync of a resync failed", "image write failed", "image full", "image read failed", "client got a read error", "resync waited for a bad sector",
 	"configurations differed", "taken over by itself", "left out by a majority", "obeyed where cut off", "majority aided",
 	"left out for lack of space", "handed over for lack of space", "kept records given up", "records refused for lack of space", "trim without a record", "taken back by command", "rest ended by silence",
-	"resync from a known state", "heard of a hung journal"}
+	"resync from a known state", "heard of a hung journal", "records passed on", "relay declined", "relay missed"}
 
 func (m *Coverage) note(t notable) { m.things[t]++ }
 

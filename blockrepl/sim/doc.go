@@ -16,6 +16,7 @@
 //	frames    real encoding of some frames, and bit flips (bits.go)
 //	link      ordered sessions in which some frames may be lost, duplicated or
 //	          reordered (net.go); the sender's cursors (stream.go)
+//	detour    links of unequal speed, and slaves that pass records on (detour.go)
 //	silence   a link's own heartbeat, and the clients' pauses (silence.go)
 //	hang      the news that a server's journal hangs (hang.go)
 //	copying   the extents of a resync (resync.go)
@@ -42,7 +43,7 @@
 //	go test ./blockrepl/sim                                    saved, fixed and fresh seeds
 //	go test ./blockrepl/sim -run TestSchedules -length 2m      fresh seeds for two minutes
 //	go test ./blockrepl/sim -run TestSchedules -schedules 1000000 -timeout 0 -failures /tmp/failures
-//	go test ./blockrepl/sim -run TestSeed -v -seed N [-restless] [-off crash,lose] [-faults-for 1s]
+//	go test ./blockrepl/sim -run TestSeed -v -seed N [-restless] [-detours] [-off crash,lose] [-faults-for 1s]
 //
 // To prove that a change preserves behaviour, first write a hash of each schedule's effects and statuses to a
 // file, and compare them after the change:

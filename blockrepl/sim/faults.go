@@ -38,7 +38,7 @@ const (
 	fBare                          // a client without a token resends its requests
 	fWildLoss                      // careless: promote --accept-loss
 	fWildDead                      // careless: promote --old-master-dead, even if the master is alive
-	fWildForget                    // careless: forget --force, ignoring its warning
+	fWildForget                    // careless: forget --no-majority, ignoring its warning
 	fResolve                       // the operator resolves a split brain
 	fInit                          // the operator creates the volume with init
 	fSet                           // on_degraded and keep are changed

@@ -122,7 +122,7 @@ func (h *isolatedOperator) obey(s *Sim, v *replica.Status) {
 		if st, _ := s.newest(); st != nil {
 			m.doubt = *st
 		}
-		n.post(replica.Forget{ID: o.next, Server: m.id, Force: slices.Contains(a.Flags, "--force")})
+		n.post(replica.Forget{ID: o.next, Server: m.id, Force: slices.Contains(a.Flags, "--no-majority")})
 	case health.DoInit:
 		// Wait until the advice has stood for a while, because the other servers may have begun to create the volume
 		// since the last contact.

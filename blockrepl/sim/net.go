@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/detour"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,6 +27,7 @@ type link struct {
 	silent   [2]bool           // this end has reported that the heartbeat is missing
 
 	hangsFor [2]time.Duration // what this end last heard about the journal of the other
+	mergers  [2]detour.Merger // the records that this end awaits through relays
 }
 
 func (l *link) end(i int8) int {
@@ -183,6 +185,8 @@ func safe(m wire.Message) bool {
 		return false
 	case *wire.Append, *wire.Ack, *wire.Request, *wire.Heartbeat, *wire.HeartbeatAck, *wire.ReadIndex, *wire.ReadIndexOK:
 		return true
+	case *wire.PassOn, *wire.Passed, *wire.Detour, *wire.Missed:
+		return true
 	}
 	return false
 }
@@ -191,10 +195,10 @@ func safe(m wire.Message) bool {
 func (s *Sim) send(n *node, session uint64, msg wire.Message) {
 	l := s.link(session)
 	k := l.end(n.i)
-	if l.closed[k] {
+	if l.closed[k] || l.asksInVain(k, msg) {
 		return
 	}
-	if a, ok := msg.(*wire.Append); ok && len(a.Records) > 0 && s.choked[n.i][l.ends[1-k]] {
+	if len(streamed(msg)) > 0 && s.choked[n.i][l.ends[1-k]] {
 		l.stuck[k] = true
 	}
 	if l.stuck[k] {
@@ -208,7 +212,7 @@ func (s *Sim) send(n *node, session uint64, msg wire.Message) {
 	ev := event{what: evFrame, n: m.i, p: n.i, run: l.runs[1-k], a: session, msg: msg}
 	r := s.dice.net
 	p := &s.prof
-	d := s.latency()
+	d := s.latency() + n.uplink.carry(s.now, msg)
 	if safe(msg) && !s.calm {
 		switch {
 		case chance(r, p.lose):
@@ -256,6 +260,9 @@ func (s *Sim) arrive(n *node, ev *event) {
 func (s *Sim) deliver(n *node, l *link, k int, msg wire.Message) {
 	l.received[k] = s.now
 	from := l.ends[1-k]
+	if n.takesDetour(l, msg) {
+		return
+	}
 	switch m := msg.(type) {
 	case damaged:
 		s.broken(n, l, serverIDs[from], m)

@@ -7,6 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/detour"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -21,6 +22,7 @@ type node struct {
 	incarnation   record.Incarnation
 	clock         clock
 	timeout       time.Duration // the peer timeout with which the process was last started
+	uplink        uplink
 	journal       journal
 	image         image
 	highWater     highWaterMark // in memory
@@ -57,6 +59,7 @@ type node struct {
 	mends     []*mending
 	mendID    uint64
 	cursors   [nodesMax]cursor
+	router    *detour.Router      // nil until it is needed
 	rounds    map[uint64][]uint64 // the ids of the read requests that wait, by round
 	roundID   uint64
 	mixed     int // incremented whenever the image becomes inconsistent
@@ -77,7 +80,7 @@ type node struct {
 	leftBy   record.Epoch // the promotion that caused the warning, if any
 	without  wire.State   // the automatic exclusion that caused the warning, if any
 	out      bool         // it knew itself out of sync when resolve ran on it
-	rash     uint64       // the id of its pending careless forget --force; 0: none
+	rash     uint64       // the id of its pending careless forget --no-majority; 0: none
 	held     bool         // the operator keeps it down
 	doubt    wire.State   // the newest roster at the time of the last command to exclude it
 	looks    int          // counts the loop's rounds, to space out the memory checks
@@ -170,7 +173,7 @@ func (n *node) start() {
 	n.app = applier{}
 	n.sync = syncing{}
 	n.copying = copying{}
-	n.cursors = [nodesMax]cursor{}
+	n.unstream()
 	n.rash = 0
 	n.initRun = nil
 	n.mends = nil
@@ -439,7 +442,7 @@ func (n *node) store(st *saved.Store) {
 	}
 	n.s.storing(n, st)
 	if st.Cut != nil || st.Reset != nil {
-		n.cursors = [nodesMax]cursor{}
+		n.unstream()
 	}
 	if st.Cut != nil {
 		n.ring = min(n.ring, st.Cut.Seq+1)

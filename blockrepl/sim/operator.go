@@ -17,7 +17,7 @@ import (
 //
 //   - --old-master-dead is used only while the newest master is dead and stays dead until
 //     the command returns, and only on an in-sync server with no forget pending against it;
-//   - forget --force goes only to the newest master, and the servers it excludes are not
+//   - forget --no-majority goes only to the newest master, and the servers it excludes are not
 //     promoted until they are in sync again;
 //   - promotions run one at a time, except that two operators may promote two servers at
 //     once without flags while no assertion is pending.
@@ -173,7 +173,7 @@ func (o *operator) second(s *Sim, n *node) {
 	}
 }
 
-// forced is a pending forced exclusion (forget --force). With that flag the operator asserts that the excluded servers
+// forced is a pending forced exclusion (forget --no-majority). With that flag the operator asserts that the excluded servers
 // will not be promoted. The assertion binds the operator from the moment the command is issued, however late the server
 // executes it.
 type forced struct {
@@ -330,7 +330,7 @@ func (o *operator) forget(s *Sim, n *node, wild bool) {
 	}
 	force := wild || chance(r, 0.4) && s.prof.policy != roster.Majority
 	if force {
-		// --force asserts that m will not be promoted, so n must be the newest master and no promotion may be
+		// --no-majority asserts that m will not be promoted, so n must be the newest master and no promotion may be
 		// running.
 		st, proposed := s.newest()
 		if n.damaged && !wild {

@@ -15,6 +15,7 @@ type Options struct {
 	Restless  bool          // the master changes all the time
 	Absent    bool          // the volume is created without a minority of its members
 	Quiescing bool          // links report silence, and the volume quiesces between bursts of requests
+	Detours   bool          // the servers have links of unequal speed, and slaves pass records on to each other
 	Coverage  *Coverage     // counts the faults by server state; may be nil
 
 	// Prompt makes the servers apply committed writes at once instead of gathering them (replica.Config.Linger is 0).

@@ -14,6 +14,7 @@ var (
 	restless   = flag.Bool("restless", false, "play schedules in which masterships change hands all the time")
 	quiescing  = flag.Bool("restful", false, "play schedules in which links report silence, and the volume rests")
 	absent     = flag.Bool("absent", false, "play schedules in which the volume is created without a minority of its members")
+	detours    = flag.Bool("detours", false, "play schedules with links of unequal speed, in which slaves pass records on")
 	prompt     = flag.Bool("prompt", false, "servers apply each record at once, instead of letting writes gather")
 	keepCache  = flag.Bool("keep-cache", false, "let a resync compare what the page cache shows after a failed fsync, which breaks rules")
 	everyFlag  = flag.Bool("every-seed", false, "TestCoverage goes on with its fixed seeds when all is covered")
@@ -22,7 +23,7 @@ var (
 
 // options returns the Options set by flags.
 func options() Options {
-	opt := Options{Length: *faultsFlag, Restless: *restless, Absent: *absent, Quiescing: *quiescing, Prompt: *prompt, KeepCache: *keepCache}
+	opt := Options{Length: *faultsFlag, Restless: *restless, Absent: *absent, Quiescing: *quiescing, Detours: *detours, Prompt: *prompt, KeepCache: *keepCache}
 	if *offFlag != "" {
 		opt.Off = strings.Split(*offFlag, ",")
 	}
@@ -81,6 +82,9 @@ func TestCoverage(t *testing.T) {
 	}
 	for seed := uint64(5000); seed < 5100 && (*everyFlag || coverage.things[ntUnquiesced] == 0 || coverage.things[ntHangHeard] == 0); seed++ {
 		play(seed, Options{Quiescing: true})
+	}
+	for seed := uint64(6000); seed < 6100 && (*everyFlag || coverage.things[ntDeclined] == 0 || coverage.things[ntMissed] == 0); seed++ {
+		play(seed, Options{Detours: true})
 	}
 	played := uint64(0)
 	for played < coverSeeds && (*everyFlag || len(coverage.missing()) > 0) {

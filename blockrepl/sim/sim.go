@@ -55,6 +55,7 @@ const (
 	evSwap                             // a server starts with the wrong image
 	evFull                             // a server's disks fill up
 	evIsolatedOperator                 // the isolated operator checks node n's status
+	evMerge                            // node n's wait for a relay of session a may be over
 )
 
 // event is one entry of the simulator's event heap. The meaning of n, p, a, b and msg depends on the kind, what.
@@ -71,7 +72,7 @@ type event struct {
 // dice holds the streams of random numbers. Each part of the model has its own, so that switching one fault off changes
 // the others as little as possible.
 type dice struct {
-	net, disk, client, fault, oper, node, bits, time, rot, sick, swap, conf, full, here, member, absent, quiesce *rand.Rand
+	net, disk, client, fault, oper, node, bits, time, rot, sick, swap, conf, full, here, member, absent, quiesce, detour *rand.Rand
 }
 
 // Sim is one simulated run of a cluster. Its seed determines the schedule: all events and faults, and their order.
@@ -180,7 +181,7 @@ func New(seed uint64, opt Options) *Sim {
 		s.coverage = &Coverage{}
 	}
 	stream := func(i uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, i)) }
-	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40), absent: stream(60), quiesce: stream(70)}
+	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40), absent: stream(60), quiesce: stream(70), detour: stream(80)}
 	s.prof = drawProfile(stream(7), opt)
 	s.prof.drawHarsh(stream(9), opt)
 	if opt.Restless {
@@ -203,6 +204,7 @@ func New(seed uint64, opt Options) *Sim {
 		s.nodes = append(s.nodes, newNode(s, i))
 	}
 	s.drawAbsent(opt)
+	s.drawDetours(opt)
 	for _, n := range s.nodes {
 		d := s.dice.node.Int64N(int64(5 * time.Millisecond))
 		if s.prof.init {
@@ -349,6 +351,8 @@ func (s *Sim) dispatch(ev *event) {
 		n.writeHighWater()
 	case evPump:
 		n.pump(ev)
+	case evMerge:
+		n.expireDetours(s.link(ev.a))
 	case evLinkUp:
 		s.linkUp(n, ev)
 	case evLinkDown:

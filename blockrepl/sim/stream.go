@@ -39,6 +39,12 @@ func (n *node) stream(st *replica.Stream) {
 	n.armPump(j)
 }
 
+// unstream stops sending records to all peers.
+func (n *node) unstream() {
+	n.cursors = [nodesMax]cursor{}
+	n.router = nil
+}
+
 func (n *node) armPump(j int8) {
 	c := &n.cursors[j]
 	if !c.armed && c.next <= c.end {
@@ -88,7 +94,8 @@ func (n *node) pump(ev *event) {
 		n.post(replica.LinkDown{Peer: serverIDs[ev.p], Session: session, Reason: "record not kept"})
 		return
 	}
-	c.next += record.Seq(len(a.Records))
-	n.s.send(n, c.session, a)
+	m, last := n.route(ev.p, a, c.end)
+	c.next = last + 1
+	n.s.send(n, c.session, m)
 	n.armPump(ev.p)
 }

@@ -56,6 +56,7 @@ func sumOf(seed uint64) uint64 {
 	opt.Restless = opt.Restless || seed%restlessEvery == 0
 	opt.Absent = opt.Absent || hasAbsent(seed)
 	opt.Quiescing = opt.Quiescing || isQuiescing(seed)
+	opt.Detours = opt.Detours || hasDetours(seed)
 	s := New(seed, opt)
 	d := listen(s)
 	s.Run()

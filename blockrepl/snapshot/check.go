@@ -17,11 +17,15 @@ const checkBytes = 1 << 20
 
 // Check reads about checkBytes of the old contents that are saved for snapshots, beginning with the first record at or
 // above from. It marks the snapshots that need a damaged record. It returns the record number to continue with, or 0 at
-// the end.
+// the end. A pass from the first record that finds no damage removes the marks, which a read error that has passed may have left.
 func (p *Store) Check(from record.Seq) (next record.Seq, err error) {
 	defer p.PinLogs()()
+	if from <= 1 {
+		p.checkedClean.Store(true)
+	}
 	log, from := p.nextToCheck(from)
 	if log == nil {
+		p.unmarkDamaged(from)
 		return 0, nil
 	}
 	var blanks []content
@@ -50,6 +54,24 @@ func (p *Store) Check(from record.Seq) (next record.Seq, err error) {
 		return next, fmt.Errorf("read old content %d: %w", next, err)
 	}
 	return next, nil
+}
+
+// unmarkDamaged marks all snapshots as intact, if Check has read all records below end without meeting damage.
+func (p *Store) unmarkDamaged(end record.Seq) {
+	p.changeLock <- struct{}{}
+	defer p.unlockChanges()
+	if log, _ := p.nextToCheck(end); log != nil || p.snapshots.Incoming != nil || !p.checkedClean.Swap(false) {
+		return
+	}
+	p.markDamaged() // so that earlier suspicions end too
+	p.change(func() {
+		p.snapshots.List = slices.Clone(p.snapshots.List)
+		for i := range p.snapshots.List {
+			b := &p.snapshots.List[i]
+			p.unstored = p.unstored || b.Damaged
+			b.Damaged = false
+		}
+	})
 }
 
 // firstNeeded returns the record number of the first of blanks that a snapshot may need, or 0. blanks are the old
@@ -107,5 +129,5 @@ func (p *Store) nextToCheck(from record.Seq) (*journal.Log, record.Seq) {
 			return log, max(from, log.First())
 		}
 	}
-	return nil, 0
+	return nil, from
 }

@@ -123,6 +123,9 @@ func (p *Store) storeAllAgain(ctx context.Context, list []Snapshot) error {
 	return p.Sync()
 }
 
+// errUnreadable ends a compaction, which would otherwise replace blocks that the next read may return.
+var errUnreadable = errors.New("some of its blocks cannot be read")
+
 // storeAgain copies the old contents of snapshot b into a new layer over the next snapshot, or over the current image.
 // The previous copy stays until the layer is complete.
 func (p *Store) storeAgain(ctx context.Context, b Snapshot) error {
@@ -137,6 +140,9 @@ func (p *Store) storeAgain(ctx context.Context, b Snapshot) error {
 	defer delta.Close()
 	step := func() error {
 		recs, next, err := delta.Read(a.Next, compactStep)
+		if slices.ContainsFunc(recs, func(r *record.Record) bool { return r.Kind == record.KindTrim }) {
+			return errUnreadable
+		}
 		if err == nil {
 			a, err = p.Put(a, recs, next, delta.compared)
 		}

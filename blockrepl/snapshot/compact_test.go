@@ -9,12 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // writeNoise writes bytes that do not compress, and returns them.
@@ -253,7 +251,7 @@ func TestRemovedSnapshotsGiveTheirSpaceBack(t *testing.T) {
 }
 
 // Bug: a gain that was too small at the removal was never looked at again, and a snapshot went instead.
-func TestCompactionThatWasPutOffComesBeforeAnyLoss(t *testing.T) {
+func TestCompactionThatWasPutOffRunsOnceSpaceIsScarce(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.writeNoise(0, 1<<20)
 	r.take("a")
@@ -263,9 +261,7 @@ func TestCompactionThatWasPutOffComesBeforeAnyLoss(t *testing.T) {
 	r.remove("b")
 	r.compactAll()
 	before := r.Bytes()
-	coming := func() bool {
-		return slices.ContainsFunc(r.Offers(), func(o reclaim.Offer) bool { return o.Class == reclaim.Coming })
-	}
+	coming := r.Thinned
 	if coming() || before < 1200<<10 {
 		t.Fatalf("%d bytes are kept with ample space; a gain is announced: %v", before, coming())
 	}

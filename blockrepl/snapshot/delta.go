@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
@@ -157,6 +158,7 @@ func (v *View) records(recs []*record.Record, x record.Extent, step int64, rotte
 		case !IsUnreadable(err):
 			return nil, err
 		case n <= blockBytes:
+			v.noteReadError(record.Extent{Lo: x.Lo, Hi: x.Lo + n}, err)
 			recs = append(recs, record.NewTrim(x.Lo, n))
 		default:
 			var found []record.Extent
@@ -170,6 +172,33 @@ func (v *View) records(recs []*record.Record, x record.Extent, step int64, rotte
 	}
 	return recs, nil
 }
+
+// readErrorsMax bounds the extents that a view remembers as having failed. More are merged with their neighbours.
+const readErrorsMax = 256
+
+func (v *View) noteReadError(x record.Extent, err error) {
+	if errors.Is(err, syscall.EIO) {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.readErrors = v.readErrors.With(x).Coarse(readErrorsMax)
+	}
+}
+
+// CheckLost returns an error if recs give up a block for which the disk has failed a read of the view. Such a block may
+// be readable later, so recs must not replace the view's content.
+func (v *View) CheckLost(recs []*record.Record) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, r := range recs {
+		if r.Kind == record.KindTrim && v.readErrors.Overlaps(r.Extent()) {
+			return fmt.Errorf("no other server supplies %v of snapshot %s, and this disk cannot read it at present: %w", r.Extent(), v.Name, syscall.EIO)
+		}
+	}
+	return nil
+}
+
+// CheckLost is View.CheckLost.
+func (d *Delta) CheckLost(recs []*record.Record) error { return d.v.CheckLost(recs) }
 
 // lookAlone opens a view of b that is not shared with other readers. If until is not nil, the view knows only the
 // blocks that were overwritten before that later snapshot, and the caller must not read other blocks.

@@ -3,8 +3,8 @@
 // # Promise
 //
 // The image at a snapshot can be read exactly while the volume is in use, and after a crash at any moment. A
-// snapshot is never partly kept: if it cannot be preserved, it is dropped and the reason logged. Clients
-// wait for the space of old contents only if a snapshot is held, or dropping it would gain next to nothing.
+// snapshot is never partly kept: if it cannot be preserved, it is dropped and the reason logged. A named
+// snapshot is never dropped for space: the write that needs the space waits.
 // Without snapshots the package reads, writes and stores nothing.
 //
 // # How
@@ -24,10 +24,11 @@
 //	Inventory  the named snapshots, also those that are missing here  missing.go
 //	Delta      the blocks of a snapshot, for another server          delta.go
 //	Incoming   stores the blocks that come from another server       incoming.go, layers.go
+//	Shelved    keeps the logs while the image is the wrong one       shelve.go
 //	Found      reads the snapshots of a copy that no longer runs     found.go
 //	Verifier   compares their blocks with the old checksums          found_verify.go
 //	Check      reads all old contents after a scrub                  check.go
-//	Offers     what may go when the server needs space               space.go, hold.go
+//	Offers     what may go when the server needs space               space.go
 //	Compact    frees the contents of removed snapshots               compact.go, waste.go, overlap.go
 //	Part       splits a large trim, so that it needs no net space      erase.go
 //

@@ -1,9 +1,6 @@
 package snapshot
 
 import (
-	"slices"
-	"time"
-
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -13,17 +10,14 @@ import (
 // turn.
 //
 // If the image shares the journal's disk, each erased part frees the space for the next. So a trim of any size needs
-// space for only one part, and no snapshot is dropped for it.
+// space for only one part.
 
 // PartBytes is the most data in one part of a large trim or write of zeroes; see Store.Part.
 const PartBytes = 4 << 20
 
-// freeingFor is how long a file system may take to show the space of erased blocks, as btrfs does.
-const freeingFor = 3 * time.Second
-
 // Tight reports whether the trims and writes of zeroes in erasing must be applied in parts, each of which frees its
-// blocks in the image. That is so if saving all their old contents at once would need the space of history or
-// snapshots.
+// blocks in the image. That is so if saving all their old contents at once would need the space of history, or more
+// than is free.
 func (p *Store) Tight(erasing []image.Change) bool {
 	if p.idle.Load() {
 		return false
@@ -66,19 +60,4 @@ func (p *Store) Part(x record.Extent) (record.Extent, error) {
 	}
 	x.Hi = min(x.Hi, (end+blockBytes-1)&^(blockBytes-1))
 	return x, nil
-}
-
-// noteErased is called once the old contents of changes are saved. If the changes include a large trim that frees space
-// on the journal's disk, it makes freeing report true for a while.
-func (p *Store) noteErased(changes []image.Change) {
-	trims := slices.ContainsFunc(changes, func(c image.Change) bool { return c.Kind == record.KindTrim && c.Len > pieceBytes })
-	if trims && p.o.Image.CanFree(record.KindTrim, p.o.FileSystem) {
-		p.freeingUntil.Store(new(time.Now().Add(freeingFor)))
-	}
-}
-
-// freeing reports whether a trim was so recent that the file system may not show the freed space yet.
-func (p *Store) freeing() bool {
-	until := p.freeingUntil.Load()
-	return until != nil && time.Now().Before(*until)
 }

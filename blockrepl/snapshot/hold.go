@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A held snapshot is removed only by a command that names it. It is not dropped to free space (rule B3), and does not
-// expire. Neither the snapshot schedule nor a new snapshot of the same name removes it.
+// A held snapshot is removed only by a command that names it. It does not expire.
+// Neither the snapshot schedule nor a new snapshot of the same name removes it.
 
 // NamedMax is the number of named snapshots that a volume may have.
 const NamedMax = snapshotsMax
@@ -23,7 +23,7 @@ func AlwaysHeld(name string) bool {
 	return slices.ContainsFunc(snapshotPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// Held reports whether b is held, so that it stays even if the disk fills up. The entry of a snapshot that is still
+// Held reports whether b is held. The entry of a snapshot that is still
 // being fetched is not held.
 func (b Snapshot) Held() bool { return !b.Partial && (b.Hold || AlwaysHeld(b.Name)) }
 
@@ -99,7 +99,7 @@ func (s *snapshots) setHold(hold, byAdmin bool, seq record.Seq, matches func(Sna
 }
 
 // newerHolds returns the snapshots in theirs, another server's list, whose hold has changed without this server's
-// knowledge. A server misses such changes while it runs release 0.2.0, and misses AdminHold before release 0.6.0.
+// knowledge. A list that release 0.2.0 has stored lacks such changes, and one from before 0.6.0 lacks AdminHold.
 func (s *snapshots) newerHolds(theirs []Snapshot) []Snapshot {
 	own := map[record.Seq]Snapshot{}
 	for _, b := range slices.Concat(s.List, s.Missing) { // A snapshot that is being fetched is in both lists, and its entry in Missing wins.

@@ -98,7 +98,7 @@ func TestLimitCostsNoNamedSnapshotAndNoRollback(t *testing.T) {
 	for i := range record.Seq(snapshotsMax + 1) {
 		s.take(Snapshot{Name: fmt.Sprint("b", i), Seq: i + 1})
 	}
-	if len(s.List) != snapshotsMax || s.List[0].Name != "b0" {
+	if len(s.List) != snapshotsMax+1 || s.List[0].Name != "b0" {
 		t.Errorf("%d snapshots, the first is %+v", len(s.List), s.List[0])
 	}
 	if gone, _ := s.take(Snapshot{Name: "undo", Seq: 2000, Back: 5}); len(gone) > 0 {

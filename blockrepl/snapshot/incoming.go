@@ -65,7 +65,7 @@ func (p *Store) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() 
 	switch {
 	case !missing && !slices.ContainsFunc(p.snapshots.List, b.Same):
 		return Incoming{}, fmt.Errorf("%w: %s", ErrGone, b.Name)
-	case len(p.snapshots.Layers) >= layersMax, missing && len(p.snapshots.List) >= snapshotsMax && !p.snapshots.List[p.snapshots.nextToEvict()].Automatic():
+	case len(p.snapshots.Layers) >= layersMax:
 		return Incoming{}, fmt.Errorf("this server has too many snapshots of the volume: the limit is %d", snapshotsMax)
 	}
 	if err := p.makeFetched(); err != nil {
@@ -103,8 +103,7 @@ func (s *snapshots) begin(b Snapshot, missing bool, a *Incoming) {
 	if !missing {
 		return
 	}
-	if len(s.List) >= snapshotsMax {
-		i := s.nextToEvict()
+	if i := s.nextToEvict(); len(s.List) >= snapshotsMax && i >= 0 {
 		s.List = slices.Delete(slices.Clone(s.List), i, i+1)
 	}
 	s.List = insert(s.List, Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Size: b.Size, After: a.After, Layer: a.Base, Partial: true})

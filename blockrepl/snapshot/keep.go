@@ -105,9 +105,6 @@ func (p *Store) keep(from record.Seq, changes []image.Change) error {
 	if err := p.awaitDurable(); err != nil || len(p.snapshots.List) == 0 {
 		return err
 	}
-	if bytes > 0 {
-		p.noteErased(changes)
-	}
 	return p.publish(kept)
 }
 
@@ -221,8 +218,8 @@ func (p *Store) read(x record.Extent, fn func(*record.Record) error) error {
 	return nil
 }
 
-// readPiece reads x, which has at most pieceBytes, from the image, and passes it to fn as a record. After a read error
-// it retries block by block, and passes each unreadable block as a trim, which marks it as lost. The pending write then
+// readPiece reads x, which has at most pieceBytes, from the image, and passes it to fn as a record. If blocks are damaged
+// for good, it retries block by block, and passes each of them as a trim, which marks it as lost. The pending write then
 // repairs that block of the image.
 func (p *Store) readPiece(x record.Extent, fn func(*record.Record) error) error {
 	b := record.Alloc(int(x.Len()))
@@ -231,7 +228,7 @@ func (p *Store) readPiece(x record.Extent, fn func(*record.Record) error) error 
 		return fn(p.habit.NewWrite(x.Lo, b))
 	}
 	record.Free(b)
-	if errors.Is(err, image.ErrFailed) || errors.Is(err, image.ErrClosed) {
+	if _, damaged := errors.AsType[*image.DamageError](err); !damaged || errors.Is(err, image.ErrFailed) {
 		return err
 	}
 	if x.Len() <= blockBytes {
@@ -282,7 +279,7 @@ func (p *Store) flush() error {
 			}
 			return err
 		}
-		if !p.shortenHistory() && !p.evict(Snapshot.Automatic) {
+		if !p.shortenHistory() && !p.evict() {
 			return ErrWaits
 		}
 		if len(p.snapshots.List) == 0 {

@@ -153,7 +153,7 @@ func (p *Store) loadFetched() error {
 // list of snapshots must have been stored first.
 func (p *Store) freeFetched() {
 	log := p.fetched.Load()
-	if log == nil || log.Bytes() == 0 || p.snapshots.Incoming != nil {
+	if log == nil || log.Bytes() == 0 || p.snapshots.Incoming != nil || p.Shelved() {
 		return
 	}
 	before := log.Bytes()
@@ -230,6 +230,7 @@ func (p *Store) suspect(seq record.Seq, err error) {
 	if !isDamage(err) {
 		return
 	}
+	p.checkedClean.Store(false)
 	p.change(func() {
 		if len(p.damage) < damageMax && !slices.Contains(p.damage, seq) {
 			p.damage = append(p.damage, seq)

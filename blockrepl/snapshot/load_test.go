@@ -46,6 +46,9 @@ func TestSnapshotsAreDroppedIfTheirLogLostItsEnd(t *testing.T) {
 			if got := r.names(); got != tc.want {
 				t.Fatalf("snapshots %q, want %q", got, tc.want)
 			}
+			if missing := r.Inventory().Missing; (len(missing) == 1) != (tc.want == "") {
+				t.Errorf("the missing snapshots are %+v", missing)
+			}
 			if tc.want != "" {
 				r.wantFirstByte(r.Snapshots()[0], 1)
 			}

@@ -16,7 +16,7 @@ type Inventory struct {
 	Have    []Snapshot `json:"have,omitempty"`
 	Missing []Snapshot `json:"missing,omitempty"`
 	// Ended lists the sequence numbers of the snapshots that this server dropped without a record that removes them,
-	// because they expired or the volume had too many. A server that was away meanwhile still has those snapshots.
+	// because they expired. A server that was away meanwhile still has those snapshots.
 	Ended []record.Seq `json:"ended,omitempty"`
 	// Edits counts the records and resets that may have changed the list of snapshots since the server started. Adopt
 	// uses it to detect a concurrent change.
@@ -135,9 +135,9 @@ func (p *Store) NoteLost(b Snapshot, lost bool) (changed bool) {
 	return true
 }
 
-// news returns the snapshots of another server that are unknown here, and the known snapshots that have expired or were
-// evicted there. A held snapshot never counts as expired, because a server may have expired it before it applied the
-// hold, or may run release 0.3.0.
+// news returns the snapshots of another server that are unknown here, and the known snapshots that have expired
+// there. A held snapshot never counts as expired, because a server may have expired it before it applied the
+// hold.
 func (s *snapshots) news(named []Snapshot, ended []record.Seq) (news, over []Snapshot) {
 	names := map[string]bool{}
 	theirs := setOf(ended)
@@ -169,10 +169,9 @@ func setOf(list []record.Seq) map[record.Seq]bool {
 // miss adds b to the missing snapshots, whose content this server lacks.
 func (s *snapshots) miss(b Snapshot) {
 	s.Missing = insert(slices.DeleteFunc(s.Missing, func(o Snapshot) bool { return o.Name == b.Name }), b.bare())
-	s.Missing = s.Missing[max(0, len(s.Missing)-snapshotsMax):]
 }
 
-// end notes that b has expired or was evicted, without a record that removes it. See Inventory.Ended.
+// end notes that b has expired, without a record that removes it. See Inventory.Ended.
 func (s *snapshots) end(b Snapshot) {
 	s.Missing = slices.DeleteFunc(s.Missing, b.Same)
 	s.Ended = append(s.Ended[max(0, len(s.Ended)+1-snapshotsMax):], b.Seq)
@@ -202,14 +201,14 @@ func (p *Store) takeMixed(b Snapshot) error {
 	return p.awaitDurable()
 }
 
-// reportGone reports snapshots that were dropped without a command. It notes each named one as ended if it expired or
-// exceeded the limit, and as missing otherwise. The caller must store the list of snapshots afterwards.
+// reportGone reports snapshots that were dropped without a command. It notes each named one as ended if it expired,
+// and as missing otherwise. The caller must store the list of snapshots afterwards.
 func (p *Store) reportGone(gone []Snapshot, why string) {
 	p.change(func() {
 		for _, b := range gone {
 			switch {
 			case b.Automatic() || b.Partial:
-			case why == timeOver || why == tooMany:
+			case why == timeOver:
 				p.snapshots.end(b)
 			default:
 				p.snapshots.miss(b)

@@ -16,7 +16,7 @@ type Snapshot struct {
 	Time int64      `json:"time"` // when it was taken, in ns since 1970; informational
 	Size int64      `json:"size"` // the volume's size at the snapshot, in bytes
 	// Left is the time until the snapshot expires. It counts the server's uptime, so that a wrong clock cannot expire
-	// the snapshot. 0 keeps the snapshot until it is removed or space runs out. For a held snapshot, Left stops at 1
+	// the snapshot. 0 keeps the snapshot until it is removed. For a held snapshot, Left stops at 1
 	// until the hold is released.
 	Left time.Duration `json:"left,omitempty"`
 	// After is the number of the last record in the log of old contents when the snapshot was taken. The snapshot's old
@@ -35,7 +35,7 @@ type Snapshot struct {
 	// otherwise 0. During the rollback the volume holds a mix of both states, and data that the rollback needs is not
 	// evicted.
 	Back record.Seq `json:"back,omitempty"`
-	// Hold is set by a command, and keeps the snapshot from expiring or being evicted; see Held. HoldSeq is the record
+	// Hold is set by a command, and keeps the snapshot from expiring; see Held. HoldSeq is the record
 	// that last changed Hold, or 0.
 	Hold    bool       `json:"hold,omitempty"`
 	HoldSeq record.Seq `json:"hold_seq,omitempty"`
@@ -52,12 +52,12 @@ func (b Snapshot) storedAs(o Snapshot) bool {
 	return b.Seq == o.Seq && b.After == o.After && b.Layer == o.Layer
 }
 
-// snapshotsMax bounds a volume's snapshots. At the limit, commands refuse to take another named snapshot. If a record
-// takes one anyway, nextToEvict chooses the snapshot to evict.
+// snapshotsMax bounds a volume's snapshots. At the limit, commands refuse to take another named snapshot. Commands
+// that race may exceed it, because only an automatic snapshot is ever evicted.
 const snapshotsMax = 1024
 
 // These are the format versions of the stored list of snapshots, the meta value "past". plainVersion is written while
-// there are no layers and no incoming snapshot, so that release 0.2.0 keeps the snapshots that it can read.
+// there are no layers and no incoming snapshot.
 const (
 	plainVersion = 1
 	stateVersion = 2
@@ -108,8 +108,7 @@ func (s *snapshots) take(b Snapshot) (gone []Snapshot, taken bool) {
 		}
 	}
 	s.List = append(s.List, b)
-	// Evict one snapshot if there are too many, but never the one at which a running rollback started.
-	if i := s.nextToEvict(); len(s.List) > snapshotsMax && s.List[i].Back == 0 {
+	if i := s.nextToEvict(); len(s.List) > snapshotsMax && i >= 0 {
 		gone = []Snapshot{s.List[i]}
 		s.List = slices.Delete(s.List, i, i+1)
 	}
@@ -117,15 +116,12 @@ func (s *snapshots) take(b Snapshot) (gone []Snapshot, taken bool) {
 }
 
 // nextToEvict returns the index of the snapshot to evict when there are too many: the oldest automatic one that no rollback
-// needs, or else the newest snapshot. So a new snapshot never displaces an existing named one.
+// needs, or -1.
 func (s *snapshots) nextToEvict() int {
 	back, goes := s.back()
 	to, _ := s.newest(back.Back)
 	free := func(b Snapshot) bool { return !goes || b.Seq != back.Seq && b.Seq != to.Seq }
-	if i := slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Automatic() && free(b) }); i >= 0 {
-		return i
-	}
-	return len(s.List) - 1
+	return slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Automatic() && free(b) })
 }
 
 // remove removes the named snapshot if it was taken before seq.

@@ -13,8 +13,8 @@ import (
 )
 
 // Comes from: package reclaim, which frees the space of the whole disk, and Keep, before it saves much at once. Does:
-// measures the space that the snapshots take, offers the history and snapshots that may be dropped, and drops them on
-// request. Goes to: the journal.
+// measures the space that the snapshots take, offers the history and the automatic snapshots, and drops them
+// on request. Goes to: the journal.
 
 // ErrWaits means that a change cannot be applied, because its old contents do not fit and a snapshot needs them.
 var ErrWaits = fmt.Errorf("%w for the old contents of snapshots: free some on their disk, or remove a snapshot", image.ErrNoSpace)
@@ -73,29 +73,16 @@ func (p *Store) BytesOf(b Snapshot) int64 {
 	return p.usage.bytes[b.Seq]
 }
 
-// Offers lists the history and snapshots that the store could drop to free space on the journal's disk. It implements
-// reclaim.Source.
-func (p *Store) Offers() []reclaim.Offer {
-	list := p.offers()
-	for i, o := range list {
-		if o.Class != reclaim.Coming {
-			list[i].Excess = p.excess(o.Class, 0)
-		}
-	}
-	return list
-}
-
-func (p *Store) offers() (list []reclaim.Offer) {
+// Offers lists the history and the automatic snapshots that the store could drop to free space on the journal's disk. It
+// implements reclaim.Source.
+func (p *Store) Offers() (list []reclaim.Offer) {
 	if p.idle.Load() {
 		return nil
 	}
-	offer := func(class reclaim.Class, bytes int64, give func() bool) {
+	offer := func(bytes int64, give func() bool) {
 		if bytes > 0 {
-			list = append(list, reclaim.Offer{Class: class, Bytes: bytes, Give: func() bool { return p.give(give) }})
+			list = append(list, reclaim.Offer{Class: reclaim.Automatic, Bytes: bytes, Give: func() bool { return p.give(give) }})
 		}
-	}
-	if _, due := p.due(); due || p.compacting.Load() || p.freeing() {
-		list = append(list, reclaim.Offer{Class: reclaim.Coming})
 	}
 	list = append(list, p.historyOffers()...)
 	p.mu.Lock()
@@ -106,12 +93,8 @@ func (p *Store) offers() (list []reclaim.Offer) {
 		}
 		return n
 	}
-	offer(reclaim.Automatic, sum(p.snapshots.oldestDroppable(Snapshot.Automatic)), func() bool { return p.evict(Snapshot.Automatic) })
-	offer(reclaim.Automatic, sum(p.snapshots.enclosed()), p.evictEnclosed)
-	unheld := p.snapshots.oldestDroppable(notHeld)
-	if !p.compacting.Load() && slices.ContainsFunc(unheld, func(b Snapshot) bool { return !b.Automatic() }) {
-		offer(reclaim.Named, sum(unheld), func() bool { return p.evict(notHeld) })
-	}
+	offer(sum(p.snapshots.oldestDroppable()), p.evict)
+	offer(sum(p.snapshots.enclosed()), p.evictEnclosed)
 	return list
 }
 
@@ -134,30 +117,22 @@ func (p *Store) HasSpaceForHistory() bool {
 	return spare(space.Disk()) && (space.Log() == space || spare(space.Log().Disk()))
 }
 
-func notHeld(b Snapshot) bool { return !b.Held() }
-
-// oldestDroppable returns the oldest snapshots, up to the first that mayGo rejects or that a rollback needs. Only dropping
+// oldestDroppable returns the oldest snapshots, up to the first that is named or that a rollback needs. Only dropping
 // these frees space at once, because the log of old contents is trimmed at its start.
-func (s *snapshots) oldestDroppable(mayGo func(Snapshot) bool) []Snapshot {
+func (s *snapshots) oldestDroppable() []Snapshot {
 	back, goes := s.back()
 	target, _ := s.newest(back.Back)
-	n := slices.IndexFunc(s.List, func(b Snapshot) bool {
-		return !mayGo(b) || goes && b.Seq >= target.Seq || b.Partial && s.missingIsHeld(b)
-	})
+	n := slices.IndexFunc(s.List, func(b Snapshot) bool { return !b.Automatic() || goes && b.Seq >= target.Seq })
 	if n < 0 {
 		return s.List
 	}
 	return s.List[:n]
 }
 
-func (s *snapshots) missingIsHeld(b Snapshot) bool {
-	return slices.ContainsFunc(s.Missing, func(o Snapshot) bool { return o.Same(b) && o.Held() })
-}
-
 // enclosed returns the automatic snapshots that lie between an older named snapshot and the newest snapshot. Dropping
 // them frees no space at once, but Compact can free it afterwards.
 func (s *snapshots) enclosed() []Snapshot {
-	first := len(s.oldestDroppable(Snapshot.Automatic))
+	first := len(s.oldestDroppable())
 	if _, goes := s.back(); goes || first == len(s.List) {
 		return nil
 	}
@@ -183,10 +158,10 @@ func (p *Store) give(f func() bool) bool {
 	return true
 }
 
-// evict drops the oldest snapshot to free space, if mayGo accepts it and no rollback needs it. It reports whether it
+// evict drops the oldest snapshot to free space, if it is automatic and no rollback needs it. It reports whether it
 // did.
-func (p *Store) evict(mayGo func(Snapshot) bool) bool {
-	oldest := p.snapshots.oldestDroppable(mayGo)
+func (p *Store) evict() bool {
+	oldest := p.snapshots.oldestDroppable()
 	return p.dropForSpace(oldest[:min(1, len(oldest))])
 }
 
@@ -277,38 +252,24 @@ func (p *Store) spareSpace() int64 {
 	return d.Free - d.Ample()
 }
 
-// makeSpace frees space before Keep saves a large amount of old contents, as for a trim of the whole volume. This
-// volume's named snapshots are dropped before those of other volumes, which are dropped only for the sake of a held
-// snapshot or a rollback, and never for a project's excess. It releases changeLock while package reclaim works.
+// makeSpace frees space before Keep saves a large amount of old contents, as for a trim of the whole volume. If only this
+// volume's history needs them, that ends before a removed volume is deleted. It releases changeLock while package
+// reclaim works.
 func (p *Store) makeSpace(bytes int64) error {
 	others := func(last reclaim.Class) bool {
 		p.unlockChanges()
 		defer func() { p.changeLock <- struct{}{} }()
 		return p.space.Load().MakeSpace(bytes, last)
 	}
-	if bytes < largeSave || bytes <= p.FreeSpace() {
+	if bytes < largeSave || bytes <= p.FreeSpace() || others(reclaim.Automatic) {
 		return nil
 	}
-	excess := p.excess(reclaim.Named, bytes)
-	if excess != reclaim.Beyond && others(reclaim.Automatic) {
-		return nil
-	}
-	hasNamed := slices.ContainsFunc(p.snapshots.List, func(b Snapshot) bool { return !b.Automatic() })
-	if excess == reclaim.Within && hasNamed && others(reclaim.Removed) {
-		return nil
-	}
-	if len(p.snapshots.oldestDroppable(notHeld)) == len(p.snapshots.List) {
-		for bytes > p.FreeSpace() && p.evict(notHeld) {
+	if len(p.snapshots.oldestDroppable()) == len(p.snapshots.List) {
+		for bytes > p.FreeSpace() && p.evict() {
 		}
 		return nil
 	}
-	if excess != reclaim.Within {
-		return ErrWaits
-	}
-	if others(reclaim.Named) {
-		return nil
-	}
-	if d := p.space.Load().Disk(); bytes > d.Free-d.Reserve {
+	if d := p.Disk(); bytes > d.Free-d.Reserve && !others(reclaim.Removed) {
 		return ErrWaits
 	}
 	return nil

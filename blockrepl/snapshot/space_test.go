@@ -19,10 +19,11 @@ func (r *rig) giveFirst() bool {
 	return len(offers) > 0 && slices.MinFunc(offers, func(a, b reclaim.Offer) int { return cmp.Compare(a.Class, b.Class) }).Give()
 }
 
-func TestOnlySnapshotsBeforeAHeldOneAreGivenUp(t *testing.T) {
+func TestOnlyAutomaticSnapshotsAreGivenUp(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.writeNoise(0, 128<<10)
-	for _, name := range []string{"a", "b", "pve-c", "d"} {
+	r.auto(0, time.Hour)
+	for _, name := range []string{"a", "b"} {
 		r.writeNoise(0, 64<<10)
 		r.take(name)
 	}
@@ -33,13 +34,14 @@ func TestOnlySnapshotsBeforeAHeldOneAreGivenUp(t *testing.T) {
 	}
 	defer v.Close()
 	r.Tidy(time.Second)
-	if c, d := r.BytesOf(r.Snapshots()[2]), r.BytesOf(r.Snapshots()[3]); c>>10 != 64 || d>>10 != 128 {
-		t.Errorf("the last two take %d and %d bytes, want 64 and 128 KiB", c, d)
+	if a, b := r.BytesOf(r.Snapshots()[1]), r.BytesOf(r.Snapshots()[2]); a>>10 != 64 || b>>10 != 128 {
+		t.Errorf("the last two take %d and %d bytes, want 64 and 128 KiB", a, b)
 	}
-	for _, want := range []string{"bpve-cd", "pve-cd", "pve-cd"} {
-		if r.giveFirst(); r.names() != want {
-			t.Errorf("snapshots %q are left, want %q", r.names(), want)
-		}
+	for range 5 {
+		r.giveFirst()
+	}
+	if r.names() != "ab" {
+		t.Errorf("snapshots %q are left, want a and b", r.names())
 	}
 	if err := v.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrGone) {
 		t.Errorf("the view of a snapshot that went: %v", err)
@@ -63,34 +65,19 @@ func TestAutomaticSnapshotsGoBeforeAnOlderNamedOne(t *testing.T) {
 	}
 }
 
-func TestLargeSaveDropsItsOwnSnapshotsOrWaitsForAHeldOne(t *testing.T) {
+func TestLargeSaveWaitsForANamedSnapshot(t *testing.T) {
 	r := fileRig(t, 2*largeSave)
 	r.write(0, 2*largeSave, 1)
 	r.take("a")
-	r.seq++
-	if err := r.SetHold("a", true, false, r.seq); err != nil {
-		t.Fatal(err)
-	}
 	r.free.Store(largeSave - reclaim.Disk{}.Scarce())
 	trim := []image.Change{{Kind: record.KindTrim, Len: 2 * largeSave}}
 	if err := r.Keep(r.seq+1, trim); !errors.Is(err, image.ErrNoSpace) || r.names() != "a" || r.Bytes() != 0 {
-		t.Errorf("with a held snapshot: %v; %q are left with %d bytes", err, r.names(), r.Bytes())
+		t.Errorf("with a snapshot: %v; %q are left with %d bytes", err, r.names(), r.Bytes())
 	}
-	if err := r.SetHold("a", false, false, r.seq+2); err != nil {
+	if err := r.Remove("a", r.seq+2); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Keep(r.seq+1, trim); err != nil || r.names() != "" {
-		t.Errorf("after its release: %v; %q are left", err, r.names())
-	}
-}
-
-func TestHeldSnapshotsSurviveTheLimitOnTheirCount(t *testing.T) {
-	var s snapshots
-	s.take(Snapshot{Name: "held", Seq: 1, Hold: true})
-	for i := range snapshotsMax {
-		s.take(Snapshot{Name: string(rune('a' + i)), Seq: record.Seq(i + 2)})
-	}
-	if len(s.List) != snapshotsMax || s.List[0].Name != "held" || s.List[1].Name != "a" {
-		t.Errorf("%d snapshots, the first are %+v", len(s.List), s.List[:2])
+		t.Errorf("after its removal: %v; %q are left", err, r.names())
 	}
 }

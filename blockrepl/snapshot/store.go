@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
@@ -26,7 +27,7 @@ import (
 const MetaKey = "past"
 
 // keyMarked is a meta key of the log of old contents. It shows that Options.Reached has been called for this log, and
-// not only for an earlier one. Release 0.3.0 can delete the log and begin another without updating the position that
+// not only for an earlier one. Release 0.3.0 may have deleted the log and begun another without updating the position that
 // the caller has saved.
 const keyMarked = "marked"
 
@@ -44,11 +45,8 @@ type Options struct {
 	// Trim asks the volume to trim its own log again, as far as Store.Trim allows. It must not block.
 	Trim func()
 	Wall func() time.Time
-	// Space frees space on the journal's disk. Until Close, it may ask the Store to drop history or snapshots.
+	// Space frees space on the journal's disk. Until Close, it may ask the Store to drop history or automatic snapshots.
 	Space *reclaim.Reclaimer
-	// Excess, if not nil, says whether the store's data of a class would lie beyond its project's bound after it has grown
-	// by more bytes. It may call Use.
-	Excess func(class reclaim.Class, more int64) reclaim.Excess
 	// FileSystem identifies the file system that holds the journal; see image.SpaceNeed.
 	FileSystem uint64
 	// Mixed returns the sequence number through which the image is inconsistent, as during a resync, or 0.
@@ -64,14 +62,16 @@ type Options struct {
 	Removed func(b *Snapshot)
 }
 
-// Store holds one volume's snapshots and old contents on one server. Only the applier may call Keep, Take and
-// Remove; the other methods are safe from any goroutine.
+// Store holds one volume's snapshots and old contents on one server. Only the applier may call Keep and Take;
+// the other methods are safe from any goroutine.
 type Store struct {
 	o     Options
 	idle  atomic.Bool                       // set while there are no snapshots, and no writes await durability
 	log   atomic.Pointer[journal.Log]       // the log of old contents, or nil; set under changeLock
 	space atomic.Pointer[reclaim.Reclaimer] // Options.Space, until MoveTo
 	pins  pins
+	// shelved is set while the logs must stay as they are; see shelve.go.
+	shelved atomic.Bool
 	// fetched is the log of the layers, which hold fetched or compacted snapshots. It is set under changeLock, before
 	// the first layer is begun.
 	fetched atomic.Pointer[journal.Log]
@@ -88,8 +88,6 @@ type Store struct {
 	// putOff is the estimate of a compaction that waits for space or for a better gain, or nil.
 	putOff      atomic.Pointer[waste]
 	pausesUntil atomic.Pointer[time.Time] // when the pause after the last compaction ends; see waste.worthwhile
-	// freeingUntil is the time by which the file system will show the space that the last large trim has freed.
-	freeingUntil atomic.Pointer[time.Time]
 
 	// changeLock is the lock for changing the snapshots or the log, and guards the fields below. It is held across
 	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.
@@ -139,6 +137,8 @@ type Store struct {
 		at  time.Time
 	}
 
+	checkedClean atomic.Bool // no damage was met since Check last began with the first record
+
 	layouts sync.WaitGroup // counts the goroutines that build layouts or spill maps to files
 	laying  chan struct{}  // a lock: one layout is built at a time
 }
@@ -186,6 +186,9 @@ func (p *Store) Load(log *journal.Log, last, reached record.Seq, broken string) 
 	}
 	if err == nil && len(p.snapshots.List) > 0 && broken == "" {
 		err = p.loadTail()
+	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT {
+		return err // keep the snapshots, because the next read may succeed
 	}
 	if err != nil {
 		broken = err.Error()
@@ -256,7 +259,7 @@ func (p *Store) Take(b Snapshot) error {
 	// saved.
 	p.setSince(blocks{})
 	if taken {
-		if p.FreeSpace() < 0 && b.Back == 0 && !p.snapshots.holds(b.Name) {
+		if b.Automatic() && b.Back == 0 && p.FreeSpace() < 0 {
 			p.change(func() { p.snapshots.remove(b.Name, b.Seq+1) })
 			p.reportGone([]Snapshot{b}, noSpace)
 		}
@@ -420,6 +423,9 @@ func (p *Store) storeAndTrim() error {
 
 // trimUnneeded trims the contents that no snapshot needs, and ends the views of dropped snapshots.
 func (p *Store) trimUnneeded() {
+	if p.Shelved() {
+		return
+	}
 	there := map[record.Seq]bool{}
 	for _, b := range p.snapshots.List {
 		there[b.Seq] = true
@@ -470,6 +476,9 @@ func (p *Store) openViews() []*View {
 // store writes recs to the log of old contents or, if recs is nil, the list of snapshots. Call awaitDurable to wait until
 // the write is durable.
 func (p *Store) store(recs []*record.Record) error {
+	if p.Shelved() && recs == nil {
+		return nil
+	}
 	// The write is urgent, because the changes that wait for it are committed, and reads wait for those changes.
 	b := journal.Batch{Records: recs, Pack: true, Urgent: true, ReflinkFrom: p.loan.file}
 	if recs == nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums/sumstest"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -228,12 +229,13 @@ func TestInconsistentImageIsNotSnapshotted(t *testing.T) {
 	}
 }
 
-func TestSnapshotIsRefusedWithoutSpace(t *testing.T) {
+func TestOnlyANamedSnapshotIsTakenWithoutSpace(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.free.Store(-1)
+	r.auto(0, time.Hour)
 	r.take("a")
-	if got := r.names(); got != "" {
-		t.Errorf("there are snapshots: %q", got)
+	if got := r.names(); got != "a" {
+		t.Errorf("the snapshots are %q, want a", got)
 	}
 }
 
@@ -311,6 +313,7 @@ func TestOnlyTheUnreadableBlockIsMissing(t *testing.T) {
 	}
 	disk := &spoiled{File: f}
 	r := newRig(t, image.Options{Path: f.Name(), Size: 1 << 20, OpenFile: func() (image.File, error) { return disk, nil }})
+	r.img.UseSums(sumstest.Table())
 	r.write(0, 1<<20, 1)
 	r.take("a")
 	disk.at.Store(10000)

@@ -13,7 +13,6 @@ import (
 type Use struct {
 	History int64 // records, and the automatic snapshots before the oldest named snapshot
 	Named   int64 // the old contents since the oldest named snapshot
-	Held    int64 // the part of Named since the oldest held snapshot
 }
 
 // Use measures the store. It does not wait for a change of the store.
@@ -25,7 +24,7 @@ func (p *Store) Use() (u Use) {
 	rest := p.lastingBytes()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var named, held bool
+	named := false
 	for i, b := range p.snapshots.List {
 		bytes := min(rest, p.usage.bytes[b.Seq])
 		if i == len(p.snapshots.List)-1 { // the newest has grown since the last Tidy
@@ -33,14 +32,10 @@ func (p *Store) Use() (u Use) {
 		}
 		rest -= bytes
 		named = named || !b.Automatic()
-		held = held || b.Held()
 		if named {
 			u.Named += bytes
 		} else {
 			u.History += bytes
-		}
-		if held {
-			u.Held += bytes
 		}
 	}
 	return u
@@ -64,15 +59,8 @@ func (p *Store) lastingBytes() int64 {
 
 // DropHistory drops the oldest part of the history, and reports whether there was any. It may wait for a few seconds.
 func (p *Store) DropHistory() bool {
-	return slices.ContainsFunc(p.offers(), func(o reclaim.Offer) bool { return o.Class <= reclaim.Automatic && o.Give() })
+	return slices.ContainsFunc(p.Offers(), func(o reclaim.Offer) bool { return o.Give() })
 }
 
 // Disk returns the state of the disk that holds the old contents.
 func (p *Store) Disk() reclaim.Disk { return p.space.Load().Disk() }
-
-func (p *Store) excess(class reclaim.Class, more int64) reclaim.Excess {
-	if p.o.Excess == nil {
-		return reclaim.Within
-	}
-	return p.o.Excess(class, more)
-}

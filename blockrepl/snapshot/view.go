@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -52,6 +53,8 @@ type View struct {
 	gone    string     // why the view has ended, or ""
 	queued  []content  // old contents saved while the view is being opened; nil afterwards
 	built   bool
+
+	readErrors repair.Set // the blocks that Records has found unreadable because the disk failed a read; guarded by mu
 
 	recent recent
 	laid   [2]layout          // the layouts of the log of old contents, and of the volume's own log

@@ -10,8 +10,7 @@ import (
 )
 
 // Comes from: Compact. Does: estimates what a compaction would copy and free, and decides whether the gain is worth the
-// copying. Goes to: Compact, and package reclaim, which drops no named snapshot while a compaction is about to free
-// space.
+// copying. Goes to: Compact.
 
 const (
 	// pauseLeast and pausePerMiB set the pause after a compaction: its minimum, and its length per MiB copied. During
@@ -66,8 +65,8 @@ func (w waste) fits(d reclaim.Disk) bool {
 	return w.most <= compactSpace(d)
 }
 
-// compactSpace returns how many bytes a compaction may write. A compaction must not make space scarce, because named
-// snapshots would then be dropped. If space is scarce already, it may use all but the reserve, because otherwise
+// compactSpace returns how many bytes a compaction may write. A compaction must not make space scarce, because removed
+// volumes would then be deleted. If space is scarce already, it may use all but the reserve, because otherwise
 // removing a snapshot could never end the shortage.
 func compactSpace(d reclaim.Disk) int64 {
 	if d.Free < d.Scarce() {

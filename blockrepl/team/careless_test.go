@@ -38,47 +38,39 @@ const (
 var chores = [][]request{
 	{{post + "/init", "$A", `{"content":"zero"}`}},
 	{{"PUT" + ofVolume, "$B", oneMiB}, {"PATCH" + ofVolume, "$B", `{"bookmarks":"hourly:24"}`}, {"DELETE" + ofVolume, "$B", ""}},
-	{{post + "/remove", "$A", "{}"}, {post + "/restore", "$A", "{}"}},
-	{{post + "/rename", "$A", `{"to":"$B"}`}},
-	{{post + "/resize", "$A", `{"size_bytes":2097152}`}},
-	{{post + "/set", "$A", `{"history_seconds":600,"keep_bytes":1099511627776}`}},
+	{{"DELETE" + ofVolume, "$A", ""}, {post + "/restore", "$A", "{}"}},
+	{{"PATCH" + ofVolume, "$A", `{"name":"$B"}`}},
+	{{"PATCH" + ofVolume, "$A", `{"size_bytes":2097152}`}},
+	{{"PATCH" + ofVolume, "$A", `{"history_seconds":600,"keep_bytes":1099511627776}`}},
 	{{post + "/fence", "$A", `{"client":"old","token":7}`}, {post + "/admit", "$A", `{"client":"old"}`}},
 	{{post + "/begin-import", "$B", oneMiB}, {post + "/finish-import", "$B.partial", "{}"}},
 
-	{{post + "/bookmark", "$A", `{"name":"$S-held","hold":true}`}},
+	{{"POST /v1/bookmarks", "", `{"volumes":["$A"],"name":"$S-held","hold":true}`}},
 	{{"POST /v1/bookmarks", "", `{"volumes":["$A"],"name":"$S-group"}`}},
 	{
 		{"DELETE" + ofVolume + "/snapshots/{snapshot}", "$A", ""},
 		{"PUT" + ofVolume + "/snapshots/{snapshot}", "$A", "{}"},
 		{"PATCH" + ofVolume + "/snapshots/{snapshot}", "$A", `{"held":true}`},
 	},
-	{{post + "/rollback", "$A", `{"to":"$S"}`}},
 	{{post + "/rollbacks", "$A", `{"to":"$S"}`}},
-	{{post + "/clone", "$A", cloneToB}},
 	{{post + "/clones", "$A", cloneToB}},
-	{{post + "/whole-clone", "$A", cloneToB}},
-	{{"POST /v1/servers/{server}/volumes/{name}/clone", "$A", cloneToB}},
-	{{post + "/create", "$B.partial", oneMiB}, {post + "/fill", "$B.partial", `{"source":"$A","seq":$N,"servers":["a"]}`}},
+	{{"POST /v1/servers/{server}/volumes/{name}/clones", "$A", cloneToB}},
 
-	{{post + "/drill", "$A", "{}"}},
 	{{post + "/drills", "$A", "{}"}},
-	{{post + "/create", "$B", oneMiB}, {post + "/from-archive", "$B", `{"volume":"$A"}`}},
+	{{"PUT" + ofVolume, "$B", oneMiB}, {post + "/from-archive", "$B", `{"volume":"$A"}`}},
 	{{post + "/restore-backup", "$B", `{"source":"$A"}`}},
 	{{"POST " + client.RestoreJobsPath, "", `{"source":"$A","volume":"$B"}`}, {"POST " + client.CancelRestoreJobsPath, "", "{}"}},
 
 	{
-		{post + "/create", "$B", `{"size_bytes":16777216}`}, // the least for a file system
-		{post + "/share/create", "$B", nfsShare},
-		{post + "/share/set", "$B", `{"root_squash":true}`},
+		{"PUT" + ofVolume, "$B", `{"size_bytes":16777216}`}, // the least for a file system
+		{"PUT" + ofVolume + "/share", "$B", nfsShare},
+		{"PATCH" + ofVolume + "/share", "$B", `{"root_squash":true}`},
 		{post + "/share/move", "$B", "{}"},
 		{post + "/share/stop", "$B", "{}"},
 		{post + "/share/start", "$B", "{}"},
-		{post + "/share/remove", "$B", "{}"},
-		{"PUT" + ofVolume + "/share", "$B", nfsShare},
-		{"PATCH" + ofVolume + "/share", "$B", `{"root_squash":true}`},
 		{"DELETE" + ofVolume + "/share", "$B", ""},
 		{post + "/share/nodes", "$B", `{"add":"a"}`},
-		{post + "/share/remove", "$B", "{}"},
+		{"DELETE" + ofVolume + "/share", "$B", ""},
 	},
 }
 
@@ -88,7 +80,7 @@ var servedByDaemon = []string{"POST " + client.ImportPath, "POST " + client.Reco
 // operatorRoutes returns the routes that need a role and are open to an operator: those that change something, or the others.
 func operatorRoutes(changes bool) []operation.Route {
 	return slices.DeleteFunc(admin.Routes(plugs.All()...), func(rt operation.Route) bool {
-		return rt.Changes != changes || rt.Action == access.Enter || !access.Identity{Role: access.Operator}.Has(rt.Action)
+		return rt.Changes != changes || rt.Former || rt.Action == access.Enter || !access.Identity{Role: access.Operator}.Has(rt.Action)
 	})
 }
 
@@ -118,6 +110,7 @@ func (s *site) send(r request, words *strings.Replacer, wait time.Duration) erro
 	path = strings.NewReplacer("{name}", r.volume, "{snapshot}", "$S", "{server}", "a", "{project}", "ci", "{id}", "0", "{$}", "").Replace(path)
 	if v := s.Servers[0].Volume(words.Replace(r.volume)); v != nil && strings.HasSuffix(path, "/finish-import") {
 		path += "?uuid=" + v.UUID().String()
+		r.body = fmt.Sprintf(`{"receipt":%q}`, client.ImportReceipt(v.UUID().String()))
 	}
 	ctx, cancel := context.WithTimeout(s.bob, wait)
 	defer cancel()
@@ -146,9 +139,9 @@ func (s *site) build(a, b, snapshot string) *strings.Replacer {
 	if _, err := s.anyServer().Create(ctx, a, client.CreateRequest{SizeBytes: mib}); err == nil {
 		s.fill(a)
 	}
-	taken, _ := s.anyServer().Bookmark(ctx, a, client.BookmarkRequest{Name: snapshot})
+	taken, _ := s.anyServer().Snapshot(ctx, a, client.SnapshotRequest{Name: snapshot})
 	s.fill(a)
-	return strings.NewReplacer("$A", a, "$B", b, "$S", snapshot, "$N", fmt.Sprint(taken.Bookmark.Seq))
+	return strings.NewReplacer("$A", a, "$B", b, "$S", snapshot, "$N", fmt.Sprint(taken.Snapshot.Seq))
 }
 
 // removeAll has ci try to remove these volumes, whether finished or not, and returns how many it has removed.
@@ -157,7 +150,7 @@ func (s *site) removeAll(names ...string) (removed int) {
 	defer cancel()
 	for _, name := range names {
 		for _, suffix := range []string{"", client.PartialSuffix} {
-			if _, err := s.anyServer().Remove(ctx, name+suffix, client.RemoveRequest{}); err == nil {
+			if _, err := s.anyServer().Remove(ctx, name+suffix, client.RemoveRequest{AcceptLoss: true}); err == nil {
 				removed++
 			}
 		}
@@ -187,14 +180,14 @@ func TestEveryChoreCanSucceed(t *testing.T) {
 func (s *site) workInShop() {
 	s.mustFill("shop-db")
 	s.create(s.ann, "shop-tmp")
-	s.Must(s.anyServer().Bookmark(s.ann, "shop-tmp", client.BookmarkRequest{Name: "before"}))
+	s.Must(s.anyServer().Snapshot(s.ann, "shop-tmp", client.SnapshotRequest{Name: "before"}))
 	s.Must(s.anyServer().Remove(s.ann, "shop-tmp", client.RemoveRequest{}))
 }
 
 func TestOneTeamCannotHarmAnother(t *testing.T) {
 	inFullSite(t, func(s *site) {
 		s.create(s.ann, "shop-db")
-		s.Must(s.anyServer().Bookmark(s.ann, "shop-db", client.BookmarkRequest{Name: "month-end"}))
+		s.Must(s.anyServer().Snapshot(s.ann, "shop-db", client.SnapshotRequest{Name: "month-end"}))
 		s.workInShop()
 		// A third team is idle, and has the oldest removed volume.
 		root := s.T.Context()

@@ -18,14 +18,25 @@ func (s *service) guards() map[string]operation.Guard {
 }
 
 func (s *service) checkCeilingsOfNew(ctx context.Context, _ *volume.Volume, in *operation.Input) error {
-	q := in.Body.(*client.CreateRequest)
+	q := in.Body.(*client.VolumeResource)
 	p, _ := s.host.Server.Directory().Metadata().ProjectOfName(in.Target.Name)
-	return s.checkLimits(ctx, p, &q.IOPS, &q.BandwidthBytes)
+	return s.checkLimits(ctx, p, q.IOPS, q.BandwidthBytes)
 }
 
+// checkCeilings lets a PATCH repeat a limit that the volume has.
 func (s *service) checkCeilings(ctx context.Context, v *volume.Volume, in *operation.Input) error {
-	q := in.Body.(*client.SetRequest)
-	return s.checkLimits(ctx, s.host.Server.Projects().Of(v), q.IOPS, q.BandwidthBytes)
+	q, ok := in.Body.(*client.VolumeResource)
+	if !ok {
+		return nil
+	}
+	unlessPresent := func(want *int64, have int64) *int64 {
+		if want != nil && *want == have {
+			return nil
+		}
+		return want
+	}
+	iops, bandwidthBytes := v.State().Roster.Settings.Limits()
+	return s.checkLimits(ctx, s.host.Server.Projects().Of(v), unlessPresent(q.IOPS, iops), unlessPresent(q.BandwidthBytes, bandwidthBytes))
 }
 
 func (s *service) checkLimits(ctx context.Context, p directory.Project, iops, bandwidthBytes *int64) error {

@@ -1,7 +1,6 @@
 // Package team declares the operations on projects and the audit trail.
 //
 //	projects.go  list, show, create, set and remove; package tenancy has their rules
-//	resource.go  a project as a resource, with PUT, PATCH and DELETE
 //	templates.go the snapshots that other projects may clone
 //	guards.go    the ceilings for a volume's limits
 //	status.go    projects in the status, the list of volumes and the metrics
@@ -10,11 +9,9 @@
 package team
 
 import (
-	"context"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // service runs the operations on one server.
@@ -25,14 +22,9 @@ func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
 	return operation.Plug{Start: s.serveTemplatesVersion, Routes: s.routes, Guards: s.guards(), Audit: s.newRecorder,
 		Report: s.addToReport, VolumeFacts: s.addProjectToVolume, Line: s.addProjectToLine,
-		ClusterStatus: s.addProjectsToStatus, List: s.addProjectsToList, Metrics: s.exportProjects,
-		DiscardsAtOnce: s.isTooLargeToKeep}
-}
-
-func (s *service) isTooLargeToKeep(ctx context.Context, id record.VolumeID) (tooLarge bool, doubt string) {
-	return s.host.Server.Projects().Retained.IsTooLargeToKeep(ctx, id)
+		ClusterStatus: s.addProjectsToStatus, List: s.addProjectsToList, Metrics: s.exportProjects}
 }
 
 func (s *service) routes() []operation.Route {
-	return slices.Concat(s.projectRoutes(), s.resourceRoutes(), s.templateRoutes(), s.auditRoutes())
+	return slices.Concat(s.projectRoutes(), s.templateRoutes(), s.auditRoutes())
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/team/audit"
@@ -36,18 +35,15 @@ func (s *service) newRecorder(q *operation.Attempt) operation.Recorder {
 }
 
 // records reports whether this server records q. That is the task of the server that a client has asked, because only
-// that server sees every command and every outcome. A server of 0.4.0 cannot do it, so the next server does.
+// that server sees every command and every outcome.
 func (s *service) records(q *operation.Attempt, denied error) bool {
 	switch {
 	case s.host.Server.Audit() == nil: // the server has not started
 		return false
 	case q.Step:
 		return denied != nil
-	case q.ForwardedBy.IsZero():
-		return true
 	}
-	l := s.host.Server.Host().Links.To(q.ForwardedBy)
-	return l != nil && !l.Can(wire.CanKeepAudit)
+	return q.ForwardedBy.IsZero()
 }
 
 // Begin records the beginning of an admitted command. It returns ctx with the command in its identity.
@@ -125,7 +121,7 @@ func (s *service) entryOf(q *operation.Attempt) (e *audit.Entry, withheld bool) 
 		e.Args["name"] = audit.Name(snapshot)
 	}
 	for _, p := range q.Route.Query {
-		if p.Type == operation.Flag && q.Input.Query.Has(p.Name) {
+		if p.Type == operation.Flag && p != operation.Wait && q.Input.Query.Has(p.Name) {
 			e.Args[p.Name] = "true"
 		}
 	}

@@ -12,19 +12,37 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-func TestRemovalPromisesNoUndeleteWhileAMemberIsSilent(t *testing.T) {
+func TestRemovalFromAFullDiskPromisesNoUndelete(t *testing.T) {
 	inSite(t, 3, func(s *site) {
 		s.create(s.bob, "ci-db")
-		s.settle()
 		if r, err := s.Operator(0).Remove(s.bob, "ci-db", client.RemoveRequest{DryRun: true}); err != nil || r.Warning != "" {
-			s.T.Errorf("with all members: got %+v, %v", r, err)
+			s.T.Errorf("with space: got %+v, %v", r, err)
 		}
-		s.Kill(2)
+		s.leave(-100 * mib)
 		s.settle()
-		r, err := s.Operator(0).Remove(s.T.Context(), "ci-db", client.RemoveRequest{NoMajority: true})
-		if err != nil || r.KeptSeconds == 0 || !strings.Contains(r.Warning, "c did not confirm") {
-			s.T.Errorf("without c: got %+v, %v", r, err)
+		for _, dryRun := range []bool{true, false} {
+			if _, err := s.Operator(0).Remove(s.bob, "ci-db", client.RemoveRequest{DryRun: dryRun}); !strings.Contains(client.LossOf(err), "ci-db for good") {
+				s.T.Errorf("dry run %v: got %v, want a refusal", dryRun, err)
+			}
+			if r, err := s.Operator(0).Remove(s.bob, "ci-db", client.RemoveRequest{DryRun: dryRun, AcceptLoss: true}); err != nil || !strings.Contains(r.Warning, "nearly full on a, b, c") {
+				s.T.Errorf("dry run %v: got %+v, %v", dryRun, r, err)
+			}
 		}
+	})
+}
+
+// Bug: `podman volume prune` deleted a person's snapshots for good.
+func TestPlatformRemovesFromAFullDiskOnlyWhatNoPersonHasNamed(t *testing.T) {
+	inSite(t, 3, func(s *site) {
+		s.create(s.bob, "ci-db")
+		s.create(s.bob, "ci-plain")
+		s.Must(s.Operator(0).Snapshot(s.bob, "ci-db", client.SnapshotRequest{Name: "before-upgrade"}))
+		s.leave(-100 * mib)
+		s.settle()
+		if _, err := s.Operator(0).Remove(s.bob, "ci-db", client.RemoveRequest{AsPlatform: true}); !strings.Contains(client.LossOf(err), "ci-db for good") {
+			s.T.Errorf("got %v, want a refusal", err)
+		}
+		s.Must(s.Operator(0).Remove(s.bob, "ci-plain", client.RemoveRequest{AsPlatform: true}))
 	})
 }
 
@@ -49,9 +67,7 @@ func TestVolumeIsUndeletedWholeAfterAFullDiskHasCostOneCopy(t *testing.T) {
 			s.Must(s.anyServer().Remove(ctx, "db", client.RemoveRequest{}))
 			s.settle()
 			srv := s.Servers[full]
-			if everywhere, err := srv.Storage().DiscardRemovedCopy(ctx, &srv.Lifecycle().Removed()[0]); everywhere || err != nil {
-				s.T.Fatalf("server %s has deleted all copies: %v; error: %v", srv.ID(), everywhere, err)
-			}
+			s.Must(nil, srv.Lifecycle().DiscardCopyEarly(ctx, &srv.Lifecycle().Removed()[0]))
 			s.settle()
 			s.Must(s.anyServer().Restore(ctx, "db", client.RestoreRequest{}))
 			s.settle()
@@ -194,7 +210,7 @@ func TestLastCopyIsNotElectedByTheMembersThatDeletedTheirs(t *testing.T) {
 // undeleteWithoutMaster forces an undelete, which must report that the volume is back but does not serve.
 func (s *site) undeleteWithoutMaster(at int, name string) {
 	s.T.Helper()
-	_, err := s.Operator(at).Restore(s.T.Context(), name, client.RestoreRequest{Force: true})
+	_, err := s.Operator(at).Restore(s.T.Context(), name, client.RestoreRequest{NoMajority: true})
 	if client.OutcomeOf(err) != client.OutcomeIncomplete || !strings.Contains(err.Error(), "is undeleted, but") {
 		s.T.Fatalf("got %v, want an incomplete undelete", err)
 	}

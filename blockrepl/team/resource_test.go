@@ -64,7 +64,7 @@ func TestServerInAMinorityDeniesNoProject(t *testing.T) {
 		unavailable := c.WantCause(client.CauseUnavailable)
 		unavailable(alone.Project(root, "shop"))
 		unavailable(alone.Project(ann, "shop"))
-		unavailable(alone.Bookmarks(ann, "shop-db"))
+		unavailable(alone.Snapshots(ann, "shop-db"))
 		unavailable(alone.GetProject(root, "blog"))
 		c.Must(alone.Project(root, "blog"))
 		for _, forced := range []bool{false, true} {

@@ -32,17 +32,8 @@ type site struct {
 	ann, bob  context.Context // the operators of shop and of ci
 }
 
-func inSite(t *testing.T, servers int, body func(s *site)) { inSiteWithJournal(t, servers, "", body) }
-
-func inSiteWithJournal(t *testing.T, servers int, journalDir string, body func(s *site)) {
-	inSiteWith(t, servers, func(o *server.Options) {
-		o.JournalDir = journalDir
-		if journalDir != "" {
-			if err := o.Files.MkdirAll(journalDir); err != nil {
-				t.Error(err)
-			}
-		}
-	}, body)
+func inSite(t *testing.T, servers int, body func(s *site)) {
+	inSiteWith(t, servers, func(*server.Options) {}, body)
 }
 
 func inSiteWith(t *testing.T, servers int, change func(*server.Options), body func(s *site)) {
@@ -85,7 +76,7 @@ func bytesBelow(files datadirtest.Files, path string) (bytes int64) {
 	return bytes
 }
 
-// leave sets how many more bytes the disks take before snapshots are deleted.
+// leave sets how many more bytes the disks take before their space is scarce.
 func (s *site) leave(bytes int64) {
 	s.settle()
 	d := s.Vol(0).SnapshotStore.Disk()
@@ -151,13 +142,18 @@ func (s *site) retained(project string) client.ProjectRetained {
 }
 
 func (s *site) setBound(project string, bytes int64) {
-	s.Must(s.anyServer().SetProject(s.T.Context(), project, client.ProjectRequest{RetainedBytes: &bytes}))
+	s.Must(s.anyServer().SetProject(s.T.Context(), project, client.ProjectRequest{RetainedBytes: &bytes, AcceptLoss: true}))
 	s.settle()
 }
 
-func TestOldestRemovedVolumesGoBeyondTheBound(t *testing.T) {
+func TestOldestRemovedVolumesBeyondTheBoundGoOnlyFromAShortDisk(t *testing.T) {
 	inSite(t, 3, func(s *site) {
 		s.churn("ci-")
+		if r := s.retained("ci"); r.RemovedBytes < 8*mib {
+			s.T.Errorf("with ample space, ci retains %+v", r)
+		}
+		s.leave(200 * mib)
+		s.settle()
 		if r := s.retained("ci"); r.BoundBytes != 4*mib || r.RemovedBytes < mib || r.Bytes() > r.BoundBytes {
 			s.T.Errorf("ci retains %+v", r)
 		}
@@ -166,7 +162,7 @@ func TestOldestRemovedVolumesGoBeyondTheBound(t *testing.T) {
 	})
 }
 
-func TestUndeleteBesideAnEarlyDeletionKeepsAllCopiesOrNone(t *testing.T) {
+func TestUndeleteBesideAnEarlyDeletionGetsAllCopies(t *testing.T) {
 	inSite(t, 3, func(s *site) {
 		for i := range 8 {
 			ctx, name := s.T.Context(), fmt.Sprint("db", i)
@@ -176,12 +172,13 @@ func TestUndeleteBesideAnEarlyDeletionKeepsAllCopiesOrNone(t *testing.T) {
 			l := s.Servers[0].Lifecycle()
 			e := l.Removed()[0]
 			deletion := make(chan error)
-			go func() { deletion <- l.DiscardEarly(ctx, &e) }()
+			go func() { deletion <- l.DiscardCopyEarly(ctx, &e) }()
 			_, undeleteErr := s.Servers[1].Lifecycle().Restore(ctx, name, false)
 			deleteErr := <-deletion
 			s.settle()
+			s.settle()
 			for _, srv := range s.Servers {
-				if lives := srv.Volume(name) != nil; lives != (undeleteErr == nil) || lives == (deleteErr == nil) {
+				if lives := srv.Volume(name) != nil; !lives || undeleteErr != nil {
 					s.T.Fatalf("%s lives on server %s: %v; undelete: %v; deletion: %v", name, srv.ID(), lives, undeleteErr, deleteErr)
 				}
 			}
@@ -189,28 +186,8 @@ func TestUndeleteBesideAnEarlyDeletionKeepsAllCopiesOrNone(t *testing.T) {
 	})
 }
 
-func TestRemovalOffersNoUndeleteOfAVolumeBeyondTheBound(t *testing.T) {
-	inSite(t, 3, func(s *site) {
-		s.setBound("ci", mib/2)
-		for name, fits := range map[string]bool{"ci-db": false, "shop-db": true} {
-			ctx := s.T.Context()
-			s.create(ctx, name)
-			for _, dryRun := range []bool{true, false} {
-				if r, err := s.anyServer().Remove(ctx, name, client.RemoveRequest{DryRun: dryRun}); err != nil || (r.KeptSeconds > 0) != fits {
-					s.T.Errorf("dry run %v: got %+v, %v", dryRun, r, err)
-				}
-			}
-			s.settle()
-			if _, err := s.anyServer().Restore(ctx, name, client.RestoreRequest{}); (err == nil) != fits {
-				s.T.Errorf("the undelete of %s gives %v", name, err)
-			}
-		}
-	})
-}
-
-func TestHistoryEndsAtTheBound(t *testing.T) {
+func TestHistoryEndsAtTheBoundOnAShortDisk(t *testing.T) {
 	inSite(t, 1, func(s *site) {
-		s.setBound("ci", 0)
 		s.create(s.bob, "ci-db")
 		s.Must(s.anyServer().Set(s.bob, "ci-db", client.SetRequest{HistorySeconds: new(int64(3600))}))
 		for range 8 {
@@ -218,9 +195,11 @@ func TestHistoryEndsAtTheBound(t *testing.T) {
 			s.mustFill("ci-db")
 		}
 		before := s.retained("ci")
-		s.setBound("ci", client.DefaultRetained)
+		d := s.Vol(0).SnapshotStore.Disk()
+		s.leave(d.Ample() + d.Reserve - d.Scarce())
+		s.settle()
 		if after := s.retained("ci"); before.HistoryBytes < 6*mib || after.HistoryBytes == 0 || after.Bytes() > 4*mib {
-			s.T.Errorf("ci retains %+v without a bound, and %+v with it", before, after)
+			s.T.Errorf("ci retains %+v with ample space, and %+v with little", before, after)
 		}
 	})
 }
@@ -232,31 +211,18 @@ func (s *site) createOldProject() {
 	}))
 }
 
-func TestFullJournalDiskCostsAnOldProjectNoImageOnAnotherDisk(t *testing.T) {
-	// The files are in memory, but the host says which paths share a file system.
-	inSiteWithJournal(t, 1, "/dev/journal", func(s *site) {
-		s.createOldProject()
-		s.churn("old-")
-		s.leave(-2 * mib)
-		s.settle()
-		if kept := len(s.Servers[0].Lifecycle().Removed()); kept != 8 {
-			s.T.Errorf("%d of 8 removed volumes are left", kept)
-		}
-	})
-}
-
-func TestProjectOfTheLastReleaseLosesNothingUntilTheDiskIsFull(t *testing.T) {
+func TestProjectWithoutAStoredBoundLosesNothingUntilTheDiskIsFull(t *testing.T) {
 	inSite(t, 1, func(s *site) {
 		s.setBound("ci", 5*mib)
 		s.createOldProject()
 		s.create(s.ann, "shop-db")
-		s.Must(s.anyServer().Bookmark(s.ann, "shop-db", client.BookmarkRequest{Name: "month-end"}))
+		s.Must(s.anyServer().Snapshot(s.ann, "shop-db", client.SnapshotRequest{Name: "month-end"}))
 		s.mustFill("shop-db")
 		s.churn("old-")
 		s.Kill(0)
 		s.Start(0)
 		s.settle()
-		if r, ci := s.retained("old"), s.retained("ci"); !r.Lenient || r.RemovedBytes < 8*mib || ci.BoundBytes != 5*mib {
+		if r, ci := s.retained("old"), s.retained("ci"); r.BoundBytes != 0 || r.RemovedBytes < 8*mib || ci.BoundBytes != 5*mib {
 			s.T.Errorf("old retains %+v, and ci %+v", r, ci)
 		}
 		s.leave(-2 * mib)
@@ -268,17 +234,17 @@ func TestProjectOfTheLastReleaseLosesNothingUntilTheDiskIsFull(t *testing.T) {
 	})
 }
 
-func TestHeldExcessStopsOnlyItsOwnVolume(t *testing.T) {
+func TestExcessOfSnapshotsStopsOnlyItsOwnVolume(t *testing.T) {
 	inSite(t, 3, func(s *site) {
 		s.create(s.bob, "ci-db")
 		s.create(s.ann, "shop-db")
 		for _, name := range []string{"one", "two"} {
-			s.Must(s.anyServer().Bookmark(s.bob, "ci-db", client.BookmarkRequest{Name: name, Hold: true}))
+			s.Must(s.anyServer().Snapshot(s.bob, "ci-db", client.SnapshotRequest{Name: name}))
 			s.mustFill("ci-db")
 		}
 		s.setBound("ci", 3*mib/2)
 		refused := s.WantCause(client.CauseOverQuota)
-		refused(s.anyServer().Bookmark(s.bob, "ci-db", client.BookmarkRequest{Name: "three"}))
+		refused(s.anyServer().Snapshot(s.bob, "ci-db", client.SnapshotRequest{Name: "three"}))
 		refused(s.anyServer().Create(s.bob, "ci-new", client.CreateRequest{SizeBytes: mib}))
 		s.mustFill("ci-db") // the disk is empty
 
@@ -291,7 +257,8 @@ func TestHeldExcessStopsOnlyItsOwnVolume(t *testing.T) {
 		if st := servertest.APIOf(s.Servers[1]).PollStatus(s.T.Context(), ""); !strings.Contains(concern.OfProject(&st.Projects[0]).Reason(), "writes to ci-db wait") {
 			s.T.Errorf("the status has %+v", st.Projects)
 		}
-		s.Must(s.anyServer().Bookmark(s.bob, "ci-db", client.BookmarkRequest{Name: "one", Remove: true}))
+		s.wantSnapshot("ci-db", "one")
+		s.Must(s.anyServer().Snapshot(s.bob, "ci-db", client.SnapshotRequest{Name: "one", Remove: true}))
 		s.settle()
 		s.mustFill("ci-db")
 	})

@@ -2,11 +2,9 @@ package team
 
 import (
 	"context"
-	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/team/retained"
@@ -60,10 +58,6 @@ func (s *service) addProjectsToStatus(_ context.Context, st *client.ClusterStatu
 	}
 	for i := range st.Projects {
 		retained.Describe(&st.Projects[i], uses...)
-	}
-	old := roster.Strings(s.host.Server.Projects().OldServers())
-	for i := range st.Servers {
-		st.Servers[i].IgnoresProjects = slices.Contains(old, st.Servers[i].Server)
 	}
 }
 
@@ -127,7 +121,7 @@ func (s *service) exportProjects(e operation.Metrics, st *client.Status) {
 		if bound := p.Archived.BoundBytes; bound > 0 {
 			e.Gauge("project_archived_bound_bytes", float64(bound), "Bytes in the archive beyond which the project's backups are paused.")
 		}
-		e.Gauge("project_stopped_volumes", float64(len(use.Stopped)), "Volumes whose writes wait, because held snapshots exceed the project's bound on this server.")
+		e.Gauge("project_stopped_volumes", float64(len(use.Stopped)), "Volumes whose writes wait, because named snapshots exceed the project's bound on this server.")
 	}
 	for i := range st.Volumes {
 		if v := &st.Volumes[i]; v.Project != "" {

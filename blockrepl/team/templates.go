@@ -11,20 +11,21 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: snapshot publish, unpublish and templates, on any server. Does: changes or reads the list of templates.
 // Goes to: the directory, where the access check of a clone finds them.
 
-var holdOp = operation.RefTo[client.BookmarkRequest, client.BookmarkReport]("snapshot create")
+var holdOp = operation.RefTo[client.SnapshotResource, client.SnapshotResource]("snapshot hold")
 
-// templatesVersionRoute asks a server for the version of its list of templates. A server of 0.5.0 lacks this route.
+// templatesVersionRoute returns the version of a server's list of templates. Only a server of 0.6.0 asks for it, and
+// changes no template without the answers.
 var templatesVersionRoute = relay.Route[relay.None, uint64]{Path: "/peer/templates-version"}
 
 func (s *service) serveTemplatesVersion() {
@@ -96,12 +97,12 @@ func (s *service) publish(ctx context.Context, target operation.Target, q Publis
 	if _, err := withTemplate(t, m); err != nil {
 		return none, err
 	}
-	held, err := operation.Call(ctx, s.host, holdOp, operation.At{Volume: target.Name, ID: target.ID},
-		client.BookmarkRequest{Name: q.Snapshot, Existing: true, Hold: true, DryRun: q.DryRun})
+	at := operation.At{Volume: target.Name, ID: target.ID, Path: map[string]string{"snapshot": q.Snapshot}, Query: operation.Flags(map[operation.Parameter]bool{operation.DryRun: q.DryRun})}
+	held, err := operation.Call(ctx, s.host, holdOp, at, client.SnapshotResource{Held: new(true)})
 	if err != nil {
 		return none, err
 	}
-	m.Seq, m.SizeBytes, m.Time = held.Bookmark.Seq, held.Bookmark.SizeBytes, held.Bookmark.Time
+	m.Seq, m.SizeBytes, m.Time = held.Seq, held.SizeBytes, held.Time
 	if !q.DryRun {
 		err = s.changeTemplates(ctx, func(t *directory.Metadata) (directory.TemplateList, error) { return withTemplate(t, m) })
 	}
@@ -119,7 +120,7 @@ func (s *service) unpublish(ctx context.Context, target operation.Target, q Unpu
 	all := t.TemplateList().Templates
 	i := slices.IndexFunc(all, func(m directory.Template) bool { return m.Volume == target.ID && m.Snapshot == q.Snapshot })
 	if i < 0 {
-		return none, fmt.Errorf("%w: volume %s has no published snapshot %.80q; see `blockrepl snapshot templates`", server.ErrNotFound, target.Name, q.Snapshot)
+		return none, finding.Errorf("%w: volume %s has no published snapshot %.80q; see `%v`", server.ErrNotFound, target.Name, q.Snapshot, finding.Run("snapshot templates"))
 	}
 	if !q.DryRun {
 		err = s.changeTemplates(ctx, func(t *directory.Metadata) (directory.TemplateList, error) { return withoutTemplate(t, all[i]), nil })
@@ -150,11 +151,11 @@ func withTemplate(t *directory.Metadata, m directory.Template) (directory.Templa
 // newestTemplates returns the metadata that a majority has stored. It refuses if the target's templates cannot change now.
 func (s *service) newestTemplates(ctx context.Context, target operation.Target) (*directory.Metadata, error) {
 	dir := s.host.Server.Directory()
-	if !s.majorityHasTemplates(ctx, 0) || dir.CatchUp(ctx, false) != nil {
-		return nil, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: to change a template, a majority of the servers must answer and run release 0.6.0 or later; see `blockrepl server list`", replica.ErrRefused))
+	if dir.CatchUp(ctx, false) != nil {
+		return nil, fault.Because(client.CauseUnavailable, finding.Errorf("%w: to change a template, a majority of the servers must answer; see `%v`", replica.ErrRefused, finding.Run("server list")))
 	}
 	if target.ID.IsZero() {
-		return nil, cmp.Or(s.host.Server.Lifecycle().WhyMissing(ctx, target.Name, target.ID), fmt.Errorf("%w: there is no volume %.80q; see `blockrepl volume list`", server.ErrNotFound, target.Name))
+		return nil, cmp.Or(s.host.Server.Lifecycle().WhyMissing(ctx, target.Name, target.ID), finding.Errorf("%w: there is no volume %.80q; see `%v`", server.ErrNotFound, target.Name, finding.Run("volume list")))
 	}
 	return dir.Metadata(), nil
 }
@@ -162,20 +163,6 @@ func (s *service) newestTemplates(ctx context.Context, target operation.Target) 
 func (s *service) changeTemplates(ctx context.Context, derive func(*directory.Metadata) (directory.TemplateList, error)) error {
 	dir := s.host.Server.Directory()
 	defer dir.Lock(ctx, "change the templates")()
-	version, err := dirsync.Register[directory.TemplateList]{Directory: dir, Tell: true}.Change(ctx, derive)
-	if err == nil && !s.majorityHasTemplates(ctx, version) {
-		return fmt.Errorf("%w: too few servers have confirmed the change; see `blockrepl snapshot templates`", replica.ErrUnknown)
-	}
+	_, err := dirsync.Register[directory.TemplateList]{Directory: dir, Tell: true}.Change(ctx, derive)
 	return err
-}
-
-// majorityHasTemplates reports whether a majority has at least that version of the list. The register cannot tell,
-// because a server of 0.5.0 acknowledges the list without storing it.
-func (s *service) majorityHasTemplates(ctx context.Context, version uint64) bool {
-	voters := s.host.Server.Directory().Voters()
-	answers := templatesVersionRoute.Within(s.host.Server.Host().PeerTimeout).All(ctx, s.host.Server.Relay, voters, relay.None{}).Answers()
-	return directory.Majority(voters, func(id record.ServerID) bool {
-		stored, answered := answers[id]
-		return answered && stored >= version
-	}) == nil
 }

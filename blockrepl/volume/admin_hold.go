@@ -20,10 +20,10 @@ func (h *Host) CheckAdminHolds(ctx context.Context, id record.VolumeID, force bo
 	certain := false
 	if v := h.ByID(id); v != nil {
 		list := pointintime.WithMissing(v.PointInTime().AllSnapshots(ctx))
-		if err := pointintime.CheckAdminHolds(ctx, v.Name(), list.Bookmarks...); err != nil {
+		if err := pointintime.CheckAdminHolds(ctx, v.Name(), list.Snapshots...); err != nil {
 			return err
 		}
-		certain = len(list.Silent) == 0 || v.State().Serving
+		certain = len(list.Silent)+len(list.Closed) == 0 || v.State().Serving
 	}
 	if certain || force {
 		return nil

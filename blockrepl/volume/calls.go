@@ -67,6 +67,7 @@ func (h *Host) serveRoutes() {
 	Serve(h, pointintime.ZeroesRoute, (*Volume).PointInTime, (*pointintime.Service).ServeZeroes)
 	Serve(h, pointintime.ChangesRoute, (*Volume).PointInTime, (*pointintime.Service).ServeChanges)
 	Serve(h, pointintime.RemovedRoute, (*Volume).PointInTime, (*pointintime.Service).ServeRemoved)
+	Serve(h, pointintime.FreeRoute, (*Volume).PointInTime, (*pointintime.Service).ServeFree)
 	Serve(h, transfer.ReportRoute, (*Volume).SnapshotTransfer, (*transfer.Manager).ServeReport)
 	Serve(h, transfer.PageRoute, (*Volume).SnapshotTransfer, (*transfer.Manager).ServePage)
 }

@@ -14,8 +14,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -25,17 +23,6 @@ import (
 // mergesMax bounds how many volumes of a server merge their records of changed blocks at a time. It is two, so that one
 // long merge does not delay all others.
 const mergesMax = 2
-
-// dropOutdatedChanges removes the volume's record of changed blocks if a version that does not maintain it, such as
-// 0.4.0, has run the volume since. It must be called before this run first stores the volume's state, which erases the
-// evidence of that version.
-func (v *Volume) dropOutdatedChanges(log *journal.Log) error {
-	tracked, err := datadir.Tracked(log)
-	if err != nil || tracked {
-		return err
-	}
-	return v.Store().Changes.Remove(log.Volume())
-}
 
 // openChanges opens the volume's record of changed blocks. applied is the number of the last journal record that the
 // image is known to have.
@@ -59,9 +46,6 @@ func (v *Volume) openChanges(start *saved.Start, applied record.Seq) {
 		ID: func() record.VolumeID { return v.log.Load().Volume() }, Applied: applied, Last: start.Last.Seq, Due: merging.Wake, Logger: v.logr,
 	})
 }
-
-// ChangeRecord returns the record of changed blocks, or nil if the volume has no image here.
-func (v *Volume) ChangeRecord() *changes.Record { return v.changes }
 
 // ChangesSince opens the list of the blocks that have changed after the record at p. The list covers at least the
 // records that were applied before the call. Every error is a changes.ErrUnknown. The caller closes the view.
@@ -96,8 +80,7 @@ var changesRoute = relay.Route[resync.ChangeQuery, resync.ChangePage]{Path: "/pe
 // page that says the changes are unknown. So an error means that the call is worth repeating.
 func (v *Volume) askChanges(ctx context.Context, master record.ServerID, q resync.ChangeQuery) (resync.ChangePage, error) {
 	page, err := changesRoute.On(v.Name(), v.UUID()).Call(ctx, v.host.Relay, master, q)
-	_, unsupported := errors.AsType[*relay.UnsupportedError](err)
-	if e, ok := errors.AsType[*relay.UnreachableError](err); unsupported || ok && e.Linked { // the link may still carry the resync's blocks
+	if e, ok := errors.AsType[*relay.UnreachableError](err); ok && e.Linked { // the link may still carry the resync's blocks
 		return resync.ChangePage{Unknown: err.Error()}, nil
 	}
 	return page, err

@@ -10,11 +10,15 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: any command about a volume. Does: passes the command to the volume's loop. If it fails, says whether it
@@ -160,7 +164,8 @@ func isTransient(res *replica.Result) bool {
 var transient = []health.Why{health.WhyChanging, health.WhyHandsOver, health.WhyEnding, health.WhyNotNow, health.WhyBecoming, health.WhyAwaitsDisk}
 
 // Resolve keeps this server's side of a split brain. Unless forced, it fails while clients are attached on
-// the other side, because the disk would change under their file systems. If forced, it bars those clients.
+// the other side, because the disk would change under their file systems. If forced, it bars those clients. It also fails
+// if it would delete a named snapshot, unless q accepts that loss.
 func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.Result, error) {
 	var losers []string
 	if v.published.split.Load() {
@@ -171,7 +176,7 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 		var attached []string
 		all := v.pointInTime.AllSnapshots(ctx)
 		for _, id := range there {
-			if why, silent := all.Silent[id.String()]; silent && !q.Force && v.host.Links.To(id) != nil { // a server without a link may be gone for good
+			if why, silent := all.Silent[id.String()]; silent && !q.Disconnect && v.host.Links.To(id) != nil { // a server without a link may be gone for good
 				return replica.Result{}, fmt.Errorf("%w: server %v has a link, but did not say which clients are attached there (%s): type the same command again; or, if no client is attached there, add --disconnect", replica.ErrRefused, id, why)
 			}
 			for _, name := range all.Clients[id.String()] {
@@ -179,15 +184,65 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 				losers = append(losers, name)
 			}
 		}
-		if len(attached) > 0 && !q.Force {
+		stayers, err := askLoop(ctx, v, v.rep.StayersThere)
+		if err != nil {
+			return replica.Result{}, err
+		}
+		for _, name := range stayers {
+			if !slices.Contains(losers, name) {
+				attached = append(attached, name)
+				losers = append(losers, name)
+			}
+		}
+		if len(attached) > 0 && !q.Disconnect {
 			slices.Sort(attached)
 			return replica.Result{}, fault.Because(client.CauseInUse, fmt.Errorf("%w: clients are attached on the side that is given up: %s; unmount and detach there; or, if these clients are gone for good, add --disconnect",
 				replica.ErrRefused, strings.Join(attached, ", ")))
+		}
+		if !q.AcceptLoss {
+			if err := v.checkOverruledSnapshots(ctx, there); err != nil {
+				return replica.Result{}, err
+			}
 		}
 	}
 	return v.Command(ctx, func(id uint64) replica.Event {
 		return replica.Resolve{ID: id, AcceptLoss: q.AcceptLoss, DryRun: q.DryRun, Disconnect: losers}
 	})
+}
+
+// checkOverruledSnapshots refuses to resolve a split brain if the other side has a named snapshot that this side lacks, or
+// may have one. Any copy that is not in sync here may be on that side, besides those in there.
+func (v *Volume) checkOverruledSnapshots(ctx context.Context, there []record.ServerID) error {
+	own := v.State().Accepted
+	overruled := slices.Concat(there, roster.Without(own.Copies(), slices.Concat(there, roster.IDs(own.InSync))...))
+	names, unknown := v.pointInTime.UnlistedOn(ctx, overruled)
+	var lost []string
+	if len(names) > 0 {
+		lost = append(lost, fmt.Sprintf("the snapshots that only the other side has (%s)", units.Some(names, lostNamesMax)))
+	}
+	if len(unknown) > 0 {
+		lost = append(lost, fmt.Sprintf("any snapshots on %s, which cannot list them (if that may pass, type the same command again)", roster.Names(unknown)))
+	}
+	if len(lost) == 0 {
+		return nil
+	}
+	// The same flag overrides the check for writes on this side, so the operator must see that refusal first.
+	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Resolve{ID: id, DryRun: true} }); err != nil {
+		return fmt.Errorf("%w; the command would also delete %s", err, strings.Join(lost, ", and "))
+	}
+	return fault.Loss(strings.Join(lost, ", and "))
+}
+
+// lostNamesMax bounds the snapshots that a refusal names.
+const lostNamesMax = 5
+
+// CheckNoSplit refuses a new named snapshot during a split brain, because a resolution that has already compared the sides
+// would delete it unasked.
+func (v *Volume) CheckNoSplit() error {
+	if !v.published.split.Load() {
+		return nil
+	}
+	return finding.Errorf("volume %s has a split brain, and takes no snapshot until you have chosen a side; see `%v`", v.Name(), finding.Run("status", v.Name()))
 }
 
 // withCause gives the state machine's refusal the cause that its first reason stands for.

@@ -51,10 +51,10 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	here := v.Local()
 	r := &status.Config.Roster
 	c = client.VolumeStatus{UUID: status.Config.UUID.String(), State: here.adjustState(client.VolumeState(status.State), status.Role == wire.RoleMaster), SizeBytes: status.Size,
-		Roster: Members(r), Verify: here.Verify, Scrub: here.Scrub, Bookmarks: here.Snapshots, Resync: v.Resyncing(),
+		Roster: Members(r), Verify: here.Verify, Scrub: here.Scrub, Snapshots: here.Snapshots, Resync: v.Resyncing(),
 		Placement: &client.Placement{Tags: parse.List(r.Tags), HealAfterSeconds: int64(r.HealAfter.Seconds())}}
-	if c.Bookmarks == nil && v.snapshotTransfers.ListUnknown() {
-		c.Bookmarks = &client.BookmarkStatus{Missing: 1} // so that nobody discards snapshots on this copy's word
+	if c.Snapshots == nil && (v.snapshotTransfers.ListUnknown() || v.SnapshotStore != nil && v.SnapshotStore.SyncWithin(ctx) != nil) {
+		c.Snapshots = &client.SnapshotStatus{Missing: 1} // so that nobody discards snapshots on this copy's word
 	}
 	if v.SnapshotStore == nil && v.fault.onlyImage() { // a condition names only a disk that the server waits for
 		if at := h.Disks.Locate(v.opt.Image); !at.Lost {

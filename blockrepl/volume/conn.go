@@ -19,8 +19,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the daemon, one Conn per NBD connection. Does: turns writes into records in the caller's
-// goroutine, so that compression runs in parallel; reads are in conn_read.go. Goes to: the volume's loop,
+// Comes from: the daemon, one Conn per NBD connection. Does: turns writes into records outside the loop,
+// so that compression runs in parallel (conn_pack.go); reads are in conn_read.go. Goes to: the volume's loop,
 // which replies through Write.Done.
 
 // ErrAborted means that a request must not be answered. Its connection is closed without a reply, and the
@@ -56,10 +56,14 @@ type ClientInfo struct {
 	Resumed bool
 	// Continues marks a door's further connection for an NBD connection whose handshake is over.
 	Continues bool
-	// Reconnects marks a client that has declared that it reconnects by itself if the server closes the connection.
+	// Reconnects marks a client that reconnects by itself if the server closes the connection, and whose door announces it.
 	Reconnects bool
 	// Resends marks a client that may reconnect by itself and resend its writes, whether it has declared that or not.
 	Resends bool
+	// Stays marks a client whose attachment outlasts a broken connection. Its door calls Volume.Release in the end.
+	Stays bool
+	// Inherited holds the bars that the previous volume of the name Export has left for the client.
+	Inherited writers.Inheritance
 	// Gone reports whether the client has closed the socket. It may be nil.
 	Gone func() bool
 	// Abort closes the connection at once, without a reply. It must not block.
@@ -105,6 +109,7 @@ type Conn struct {
 	info      ClientInfo
 	readOnly  bool
 	left      atomic.Bool // the client detached cleanly and will not reconnect
+	forgotten bool        // its door has reported that the client has left; guarded by clients.mu
 	committed atomic.Bool // one of its changes has committed as a record
 	since     time.Time
 	opened    replica.Time
@@ -119,6 +124,7 @@ type Conn struct {
 	firstWrite, lastWrite atomic.Int64  // replica.Time; 0: none
 	stamped               atomic.Uint64 // the round of the loop for which lastWrite was last set; see arrival
 	habit                 record.Habit  // skips compression while this client's data does not compress
+	packing               packing
 
 	mu    sync.Mutex
 	dead  bool          // Invariant: once set, head stays nil
@@ -199,6 +205,7 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 	var zeroAt record.Seq
 	var imageGen uint64
 	if mayNeedNoRecord(w) {
+		c.packing.await()
 		began := c.v.host.Clock()
 		zeroAt, imageGen = c.zeroAt(w)
 		if c.completesAtOnce(record.Extent{Lo: w.Off, Hi: w.Off + w.Len}, zeroAt, imageGen) {
@@ -217,13 +224,21 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 		w.Done(ErrAborted) // Data stays valid, for Payload
 		return
 	}
+	if !c.packAside(o, w) {
+		c.pack(o, w)
+		c.packing.await()
+		c.enqueue(o)
+	}
+}
+
+// pack gives o the record of w.
+func (c *Conn) pack(o *op, w *Write) {
 	o.Conn, o.Rec = c.id, c.recordOf(w)
 	w.encoded = true
 	w.codec = o.Rec.Codec
 	w.stored = o.Rec.StoredPayload()
 	o.held = o.Rec
 	o.held.Hold() // until the write has succeeded, because Payload needs w.stored after an abort
-	c.enqueue(o)
 }
 
 // arrival returns the time at which a write arrives. Writes that wait for the same round of the loop share one
@@ -263,19 +278,6 @@ func (c *Conn) checkWrite(w *Write) error {
 	return nil
 }
 
-func (c *Conn) recordOf(w *Write) *record.Record {
-	switch w.Kind {
-	case OpTrim, OpHole:
-		return record.NewTrim(w.Off, w.Len)
-	case OpZero:
-		return record.NewZero(w.Off, w.Len)
-	}
-	if c.v.wouldClone(w.Off, w.Len) {
-		return record.NewClonedWrite(w.Off, w.Data)
-	}
-	return c.habit.NewWrite(w.Off, w.Data)
-}
-
 // Flush returns immediately, because every completed write is already on stable storage.
 func (c *Conn) Flush(context.Context) error {
 	if c.ended() {
@@ -307,6 +309,7 @@ func (c *Conn) Leave() { c.left.Store(true) }
 func (c *Conn) Close() error {
 	c.stop()
 	c.abandon(ErrAborted)
+	c.packing.await()
 	return nil
 }
 

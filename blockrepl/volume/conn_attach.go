@@ -154,6 +154,7 @@ func (c *Conn) Claim(ctx context.Context, first *First) (record.Seq, error) {
 // attach registers the client as a writer, as its first write would. It fails if a rival has attached with the
 // generation fence or a later one.
 func (c *Conn) attach(fence record.Seq) error {
+	c.packing.await()
 	done := make(chan error, 1)
 	c.enqueue(&op{Op: replica.Op{Conn: c.id, Fence: fence}, conn: c, at: c.v.host.Clock(), done: func(err error) { done <- err }})
 	return <-done // bounded by the connection's context and the io timeout

@@ -58,7 +58,7 @@ var clockRoute = relay.Route[struct{}, int64]{Path: "/peer/handshake-clock", Pla
 
 func (h *Host) serveClock(context.Context, struct{}) (int64, error) { return h.Wall().UnixNano(), nil }
 
-// masterTime reads the master's clock. It reads this server's clock if the master is silent, or of release 0.5.0.
+// masterTime reads the master's clock. It reads this server's clock if the master is silent.
 func (v *Volume) masterTime(ctx context.Context) int64 {
 	if master := v.State().Epoch.Server; master != v.host.ID {
 		ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout/4)

@@ -23,8 +23,7 @@ type clients struct {
 	budget *semaphore.Weighted // bytes of unanswered operations
 	gate   *semaphore.Weighted // reads under way
 
-	pausedUntil atomic.Int64          // by Host.Monotonic, or 0; see PauseWrites
-	clash       atomic.Pointer[clash] // two unnamed clients that seem to write from one address, or nil
+	pausedUntil atomic.Int64 // by Host.Monotonic, or 0; see PauseWrites
 
 	mu     sync.Mutex // guards the maps; no callback runs under it, and nothing waits
 	conns  map[uint64]*Conn
@@ -60,7 +59,7 @@ func (cs *clients) add(c *Conn) bool {
 	cs.conns[c.id] = c
 	if !c.readOnly { // post Open while mu is held, so that the state machine gets it before this connection's Gone event
 		cs.v.in.post(replica.Open{Conn: c.id, Identity: c.info.Identity, Token: c.info.Token, Since: c.info.Since, Route: c.info.Route,
-			Takeover: c.info.Takeover, Own: c.info.Addr == ownAddr})
+			Takeover: c.info.Takeover, Own: c.info.Addr == ownAddr, Stays: c.info.Stays})
 	}
 	return true
 }
@@ -184,11 +183,14 @@ type caller struct{ export, identity string }
 const cutOffMax = 1024
 
 // noteLeft records that a connection has ended. It remembers the client as one that may reconnect, unless the client
-// has detached cleanly. The caller holds mu.
+// has detached cleanly, or the client map remembers it. The caller holds mu.
 func (cs *clients) noteLeft(c *Conn) {
 	key := caller{c.info.Export, c.info.Identity}
 	if c.left.Load() {
 		delete(cs.cutOff, key)
+		return
+	}
+	if c.forgotten || c.info.Stays && c.info.Reconnects && c.info.Token != 0 {
 		return
 	}
 	if len(cs.cutOff) >= cutOffMax {
@@ -201,3 +203,14 @@ func (cs *clients) noteLeft(c *Conn) {
 
 // Conns returns the volume's connections, the oldest first.
 func (v *Volume) Conns() []*Conn { return v.clients.list() }
+
+// Forget notes that a client has left, whose connection to this server has broken earlier, or is about to end on the
+// route in info.
+func (v *Volume) Forget(info ClientInfo) {
+	v.clients.mu.Lock()
+	defer v.clients.mu.Unlock()
+	delete(v.clients.cutOff, caller{info.Export, info.Identity})
+	for _, c := range v.clients.conns {
+		c.forgotten = c.forgotten || info.Route != 0 && c.info.Route == info.Route
+	}
+}

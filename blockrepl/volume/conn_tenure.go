@@ -62,7 +62,7 @@ func (v *Volume) checkToken(ctx context.Context, info ClientInfo) error {
 	if info.Token == 0 {
 		return nil
 	}
-	newest, err := askLoop(ctx, v, func() uint64 { return v.rep.Token(info.Identity) })
+	newest, err := askLoop(ctx, v, func() uint64 { return max(v.rep.Token(info.Identity), info.Inherited.Lowest) })
 	if err != nil || info.Token >= newest {
 		return err
 	}

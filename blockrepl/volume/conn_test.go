@@ -66,8 +66,7 @@ func TestReadOfAHungImageDisconnectsTheClient(t *testing.T) {
 				synctest.Wait()
 				v.in.take().reads[0].granted <- 0
 			}
-			time.Sleep(2 * o.IOTimeout)
-			synctest.Wait()
+			synctest.Sleep(2 * o.IOTimeout)
 			if took != o.IOTimeout {
 				t.Errorf("master %v: the connection was closed after %v, want %v", master, took, o.IOTimeout)
 			}
@@ -133,23 +132,23 @@ func TestUsersIncludeLiveAndPossiblyLiveClients(t *testing.T) {
 	up := func(seconds float64) map[string]float64 { return map[string]float64{"a": 900, "b": seconds} }
 	wrote := []writers.Entry{{Identity: "db1", Server: record.MustServerID("b"), Attached: true}}
 	for name, c := range map[string]struct {
-		list     client.BookmarkList
+		list     client.VolumeSnapshots
 		attached []writers.Entry
 		ended    bool
 		goesBack bool
 		want     string // "" where nobody is in the way
 		awaited  bool
 	}{
-		"nobody":                       {list: client.BookmarkList{UpSeconds: up(900)}},
-		"reads":                        {list: client.BookmarkList{UpSeconds: up(900), Clients: map[string][]string{"a": {"backup"}}}, want: "backup"},
-		"its server has started again": {list: client.BookmarkList{UpSeconds: up(3)}, attached: wrote, want: "db1", awaited: true},
-		"it has not come back":         {list: client.BookmarkList{UpSeconds: up(16)}, attached: wrote},
-		"it came back elsewhere":       {list: client.BookmarkList{UpSeconds: up(16), Clients: map[string][]string{"a": {"db1"}}}, attached: wrote, want: "db1"},
-		"its connection broke":         {list: client.BookmarkList{UpSeconds: up(900), Left: map[string][]string{"b": {"db1"}}}, want: "db1", awaited: true},
-		"its server may live":          {list: client.BookmarkList{Silent: map[string]string{"b": "no link"}}, attached: wrote, want: "start that server"},
-		"its server has ended":         {list: client.BookmarkList{Silent: map[string]string{"b": "no link"}}, attached: wrote, ended: true, want: "db1", awaited: true},
-		"this server's own work":       {list: client.BookmarkList{UpSeconds: up(1)}, attached: []writers.Entry{{Identity: RollbackIdentity, Server: record.MustServerID("b")}}, goesBack: true},
-		"a client called rollback":     {list: client.BookmarkList{UpSeconds: up(1)}, attached: []writers.Entry{{Identity: RollbackIdentity, Server: record.MustServerID("b")}}, want: "rollback", awaited: true},
+		"nobody":                       {list: client.VolumeSnapshots{UpSeconds: up(900)}},
+		"reads":                        {list: client.VolumeSnapshots{UpSeconds: up(900), Clients: map[string][]string{"a": {"backup"}}}, want: "backup"},
+		"its server has started again": {list: client.VolumeSnapshots{UpSeconds: up(3)}, attached: wrote, want: "db1", awaited: true},
+		"it has not come back":         {list: client.VolumeSnapshots{UpSeconds: up(16)}, attached: wrote},
+		"it came back elsewhere":       {list: client.VolumeSnapshots{UpSeconds: up(16), Clients: map[string][]string{"a": {"db1"}}}, attached: wrote, want: "db1"},
+		"its connection broke":         {list: client.VolumeSnapshots{UpSeconds: up(900), Left: map[string][]string{"b": {"db1"}}}, want: "db1", awaited: true},
+		"its server may live":          {list: client.VolumeSnapshots{Silent: map[string]string{"b": "no link"}}, attached: wrote, want: "start that server"},
+		"its server has ended":         {list: client.VolumeSnapshots{Silent: map[string]string{"b": "no link"}}, attached: wrote, ended: true, want: "db1", awaited: true},
+		"this server's own work":       {list: client.VolumeSnapshots{UpSeconds: up(1)}, attached: []writers.Entry{{Identity: RollbackIdentity, Server: record.MustServerID("b")}}, goesBack: true},
+		"a client called rollback":     {list: client.VolumeSnapshots{UpSeconds: up(1)}, attached: []writers.Entry{{Identity: RollbackIdentity, Server: record.MustServerID("b")}}, want: "rollback", awaited: true},
 	} {
 		u := usersOf(&c.list, c.attached, c.goesBack, func(record.ServerID) bool { return c.ended })
 		if why := u.Refusal(); !strings.Contains(why, c.want) || (why == "") != (c.want == "") || (len(u.awaited) > 0) != c.awaited {
@@ -160,7 +159,7 @@ func TestUsersIncludeLiveAndPossiblyLiveClients(t *testing.T) {
 
 // The entry has no standing, because release 0.5.0 has stored it.
 func TestWriterAtASilentServerIsBarred(t *testing.T) {
-	list := client.BookmarkList{Silent: map[string]string{"b": "no link"}}
+	list := client.VolumeSnapshots{Silent: map[string]string{"b": "no link"}}
 	attached := []writers.Entry{{Identity: "vm", Server: record.MustServerID("b"), Attached: true}}
 	u := usersOf(&list, attached, false, func(record.ServerID) bool { return false })
 	if bars := u.Bars(); bars == nil || bars.Add[0].Identity != "vm" {

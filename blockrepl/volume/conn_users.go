@@ -30,6 +30,7 @@ const (
 // Users lists a volume's clients by state.
 type Users struct {
 	open        []string          // connected
+	quiet       []string          // not connected, but have not left; see writers.ClientMap.Stayers
 	awaited     []string          // recently disconnected
 	gone        []string          // did not reconnect within reconnectGrace
 	unreachable map[string]string // writers whose server does not answer, with that server
@@ -38,7 +39,7 @@ type Users struct {
 
 // Names returns the distinct names of the clients that are, or may still be, attached.
 func (u *Users) Names() []string {
-	list := slices.Concat(u.open, u.awaited, slices.Collect(maps.Keys(u.unreachable)))
+	list := slices.Concat(u.open, u.quiet, u.awaited, slices.Collect(maps.Keys(u.unreachable)))
 	slices.Sort(list)
 	return slices.Compact(list)
 }
@@ -52,7 +53,8 @@ func (u *Users) Bars() *writers.Bars {
 // Refusal names the attached clients that forbid changing the volume's content, and says what to do. It returns "" if
 // there are none.
 func (u *Users) Refusal() string {
-	if open := slices.Concat(u.open, u.awaited); len(open) > 0 {
+	if open := slices.Concat(u.open, u.quiet, u.awaited); len(open) > 0 {
+		open = slices.Compact(slices.Sorted(slices.Values(open)))
 		return fmt.Sprintf("clients are attached: %s; unmount and detach there; or, if these clients are gone for good, add --disconnect", strings.Join(open, ", "))
 	}
 	for _, name := range slices.Sorted(maps.Keys(u.unreachable)) {
@@ -76,7 +78,8 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 			return u, err
 		}
 		u.returning = append(u.returning, clients.Expected()...)
-		if atOnce || len(u.open) > 0 || len(u.awaited) == 0 {
+		u.noteQuiet(clients.Stayers())
+		if atOnce || len(u.open) > 0 || len(u.quiet) > 0 || len(u.awaited) == 0 {
 			return u, nil
 		}
 		if v.host.Clock().Sub(began) >= reconnectGrace {
@@ -116,7 +119,7 @@ func (v *Volume) CommitUnused(ctx context.Context, b writers.Command, preconditi
 
 // usersOf combines the servers' lists of connected clients with the attachments in the client map. ended reports
 // whether a silent server is known to have exited.
-func usersOf(list *client.BookmarkList, attached []writers.Entry, rollsBack bool, ended func(record.ServerID) bool) Users {
+func usersOf(list *client.VolumeSnapshots, attached []writers.Entry, rollsBack bool, ended func(record.ServerID) bool) Users {
 	u := Users{unreachable: map[string]string{}}
 	own := func(name string) bool { return writers.IsOwn(name, rollsBack) }
 	for _, id := range slices.Sorted(maps.Keys(list.Clients)) {

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -106,16 +107,14 @@ func (v *Volume) awaitsRecovery() string {
 		return ""
 	}
 	return fmt.Sprintf("%s was an image of %s, and a disk may have its last writes and snapshots; if no other server has them, "+
-		"`blockrepl volume recover %[2]s` brings them back, and `blockrepl disk discard %[3]s --accept-loss` gives them up", f.Handle, f.Name, f.Path)
+		"`%v` brings them back, and `%v` gives them up", f.Handle, f.Name, finding.Run("volume recover", f.Name), finding.Run("disk discard", f.Path, "--accept-loss"))
 }
 
 // Described returns the part of a description that follows from a roster and the other options.
 func Described(r *roster.Roster, shared bool, historySeconds int64) disks.Description {
 	var o Options
 	o.TakeMembers(r)
-	set := option.Report(r)
-	set.HistorySeconds = &historySeconds
-	values := option.OfReport(&set).With(option.Of(&client.CreateRequest{Shared: shared})).With(o.MemberValues())
+	values := option.Described(r, shared, historySeconds).With(o.MemberValues())
 	lineage := r.Lineage()
 	return disks.Description{Epoch: r.Epoch, Roster: r.Number, Fork: lineage[len(lineage)-1], Options: values.Changed()}
 }
@@ -192,7 +191,7 @@ func (v opener) usedElsewhere(start *saved.Start) (why string, err error) {
 func (v opener) foundNamesake(start *saved.Start) string {
 	for _, f := range v.host.Disks.Found() {
 		if f.Name == v.Name() && !f.Removed && start.Hard.State.Epoch.IsZero() {
-			return fmt.Sprintf("disk %s has an image of an earlier %s, which `blockrepl volume recover %[2]s` brings back", f.Disk, f.Name)
+			return fmt.Sprintf("disk %s has an image of an earlier %s, which `%v` brings back", f.Disk, f.Name, finding.Run("volume recover", f.Name))
 		}
 	}
 	return ""
@@ -206,7 +205,7 @@ func (v *Volume) checkNotFound() error {
 		return fmt.Errorf("%w: %s", replica.ErrRefused, why)
 	}
 	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.RecoveredAs != v.opt.UUID {
-		return fmt.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s", replica.ErrRefused, f.Path, v.Name())
+		return finding.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: %v", replica.ErrRefused, f.Path, finding.Run("volume recover", v.Name()))
 	}
 	if !v.UUID().IsZero() { // an init cannot create this volume anew
 		return nil
@@ -222,10 +221,10 @@ func (v *Volume) CheckNotSpared() error {
 	if !found || adopted {
 		return nil
 	}
-	args := v.Name() + " --from " + f.Path
+	recovery := finding.Run("volume recover", v.Name(), "--from", f.Path)
 	if !v.UUID().IsZero() { // the recovery gives up this copy's journal
-		args += " --accept-loss"
+		recovery = finding.Run("volume recover", v.Name(), "--from", f.Path, "--accept-loss")
 	}
-	return fmt.Errorf("%w: the image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s; "+
-		"to give that image up, type: blockrepl disk discard %[2]s --accept-loss", replica.ErrRefused, f.Path, args)
+	return finding.Errorf("%w: the image %s may be the last one of the volume; start the other servers, or type: %v; "+
+		"to give that image up, type: %v", replica.ErrRefused, f.Path, recovery, finding.Run("disk discard", f.Path, "--accept-loss"))
 }

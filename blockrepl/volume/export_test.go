@@ -14,7 +14,6 @@ var VolumesFor = volumesFor
 
 func (v *Volume) DropLease()                  { v.published.lease.Store(0) }
 func (v *Volume) ReplaceImage()               { v.imageGen.Add(1) }
-func (v *Volume) DetectClash()                { v.clients.detectClash() }
 func (v *Volume) SetInitializing(on bool)     { v.initializing.Store(on) }
 func (v *Volume) ReportSynced(seq record.Seq) { v.in.synced(v.in.journalResets(), seq, nil) }
 
@@ -36,9 +35,6 @@ func (v *Volume) QueuedBytes() (n int64) {
 	}
 	return n
 }
-
-// OpenLater makes the connection seem to have come long after the others began to write.
-func (c *Conn) OpenLater() { c.opened = c.opened.Add(2 * clashApart) }
 
 func (c *Conn) ZeroAt(off, n int64) (record.Seq, uint64) {
 	return c.zeroAt(&Write{Kind: OpHole, Off: off, Len: n})

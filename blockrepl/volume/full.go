@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"golang.org/x/sys/unix"
@@ -86,14 +87,16 @@ func (h *Host) fileSystemOf(dir string) string {
 	if _, ok := h.Disks.At(dir); ok {
 		return dir // do not stat a managed disk, because it may hang
 	}
-	st, err := lookAt(h, &h.lastStat, dir, func() (st unix.Stat_t, err error) {
-		err = unix.Stat(dir, &st)
-		return st, err
+	id, err := lookAt(h, &h.lastStat, dir, func() (uint64, error) {
+		var st unix.Stat_t
+		var on unix.Statfs_t
+		err := cmp.Or(unix.Stat(dir, &st), unix.Statfs(dir, &on))
+		return image.FileSystemID(&st, &on), err
 	})
 	if err != nil {
 		return dir
 	}
-	return fmt.Sprint("device ", st.Dev)
+	return fmt.Sprint("device ", id)
 }
 
 // FullDisks returns the local disks that have no free space for client writes, sorted by path.

@@ -50,12 +50,15 @@ type Config struct {
 	Files                  datadir.Files
 	OpenFile               func(image.Options) (*image.Image, error)
 	QuiescentSweeps        int
+	TinyVolumes            bool
 	AfterStep              func(*replica.Replica)
 }
 
 // Host has the volumes of one server, and everything that they share. The server fills in the exported fields as it
 // starts: Links before Start, and the others before Open. They do not change afterwards.
 type Host struct {
+	packers atomic.Int32 // the goroutines that compress writes; see conn_pack.go
+
 	Config
 	Began        replica.Time // when the server started
 	Data         *datadir.Dir
@@ -94,7 +97,7 @@ type Host struct {
 	full         fullDisks
 	lookups      disks.Lookups
 	lastFree     sync.Map // int64 by directory; see lookAt
-	lastStat     sync.Map // unix.Stat_t by directory; see lookAt
+	lastStat     sync.Map // the id of the file system by directory; see lookAt
 	files        fileWatch
 	fileCheckJob *jobs.Job // runs checkFiles
 	suspects     []string  // the files that the last run of checkFiles did not find; owned by it

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -48,13 +49,22 @@ func (h *Host) SpaceRequestOf(volume record.VolumeID, size int64, tags string, s
 
 // PlaceAndOpen is OpenImage, but first chooses a disk for an image that is to be created.
 func (h *Host) PlaceAndOpen(o image.Options, c reservation.SpaceRequest) (*image.Image, lvm.Name, error) {
+	defer h.endPlacing(o.Path)
 	if err := h.place(&o, c); err != nil {
 		return nil, lvm.Name{}, err
 	}
 	return h.OpenImage(o)
 }
 
-// place chooses a disk for an image that is to be created. It then calls o.OnCreate in place of OpenImage.
+// placingLease ends the reservation of a new image whose volume never enters the set.
+const placingLease = time.Minute
+
+// endPlacing ends the reservation that place has made for the image at path. The ledger counts the copy itself once its
+// volume is in the set.
+func (h *Host) endPlacing(path string) { h.Reservations.Return(reservation.Key("image", path)) }
+
+// place chooses a disk for an image that is to be created, and reserves its size there, so that volumes that are opened
+// at the same time do not all get the same disk. It then calls o.OnCreate in place of OpenImage.
 func (h *Host) place(o *image.Options, c reservation.SpaceRequest) error {
 	if err := checkOpenFiles(); err != nil {
 		return &image.Error{Op: "open", Path: o.Path, Err: err}
@@ -62,8 +72,9 @@ func (h *Host) place(o *image.Options, c reservation.SpaceRequest) error {
 	if !h.NeedsDisk(o.Path) {
 		return nil
 	}
-	d, err := h.Reservations.Forecast(c.Volume).Take(c) // reserve nothing: the ledger counts the copy itself from now on
-	if err == nil {                                     // before the link, which would otherwise look like one of release 0.5.0 after a crash
+	c.Lease = placingLease
+	d, err := h.Reservations.Take(reservation.Key("image", o.Path), c)
+	if err == nil { // raises the identity's version, which must precede the link
 		_, err = h.Stores.For(d.Name)
 	}
 	if _, empty := h.Disks.Vacant(o.Path); err == nil && o.OnCreate != nil && d.Name != disks.Data {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -217,8 +218,8 @@ func (v *Volume) checkInit(mode string) error {
 		return fmt.Errorf("%w: read the description of its image: %w", replica.ErrRefused, err)
 	}
 	if disk := v.host.Stores.DiskOfForgottenLog(d.Volume); disk != "" {
-		return fmt.Errorf("%w: disk %s has the volume's last writes and snapshots, which init would discard; "+
-			"stop this server, %s, start the server, and type: blockrepl volume recover %s", replica.ErrRefused, disk, step, v.Name())
+		return finding.Errorf("%w: disk %s has the volume's last writes and snapshots, which init would discard; "+
+			"stop this server, %s, start the server, and type: %v", replica.ErrRefused, disk, step, finding.Run("volume recover", v.Name()))
 	}
 	return nil
 }

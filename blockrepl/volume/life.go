@@ -60,10 +60,12 @@ func (v *Volume) life(status *replica.Status) Life {
 	}
 }
 
-// Clients returns the identity of each connection.
+// Clients returns the identity of each connection, except those that only look at the client map.
 func (v *Volume) Clients() (names []string) {
 	for _, c := range v.clients.list() {
-		names = append(names, c.info.Identity)
+		if c.info.Addr != ownAddr || c.info.Identity != "" {
+			names = append(names, c.info.Identity)
+		}
 	}
 	return names
 }

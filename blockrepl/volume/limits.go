@@ -11,6 +11,8 @@ const (
 	// opCost is charged per operation on top of its payload, in bytes, so that opsBytesMax also bounds their
 	// number.
 	opCost = 1 << 10
+	// packAsideLeast is the shortest write that is worth compressing in a goroutine of its own, in bytes.
+	packAsideLeast = 32 << 10
 	// readsMax bounds a volume's waiting and running reads. Beyond it ReadAt blocks for at most the I/O
 	// timeout.
 	readsMax = 4096
@@ -37,9 +39,6 @@ const (
 	// reopenMin and reopenMax bound the exponential backoff for reopening an image that failed at startup.
 	reopenMin = 500 * time.Millisecond
 	reopenMax = 10 * time.Second
-	// clashApart is used to detect two unnamed clients at one address. A connection that opens more than this long
-	// after another's first write may belong to a different client.
-	clashApart = time.Second
 	// sweepEvery is the interval of a volume's sweep, which enforces the I/O timeout and runs the housekeeping.
 	sweepEvery = time.Second
 	// quiescentSweeps is how many quiescent volumes a server sweeps per sweepEvery on average, as long as no pause

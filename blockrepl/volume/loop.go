@@ -137,7 +137,7 @@ func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
 func (v *Volume) dropClosed(now replica.Time) {
 	for _, c := range v.clients.list() {
 		if !c.readOnly && c.info.Gone() {
-			v.step(now, replica.Gone{Conn: c.id})
+			v.step(now, replica.Gone{Conn: c.id, Broken: !c.left.Load()})
 			c.abandon(ErrAborted)
 		}
 	}
@@ -349,6 +349,9 @@ func (v *Volume) noteStore(s *saved.Store) {
 		v.snapshotTransfers.NoteRoster(&s.Hard.State.Roster)
 		v.pointInTime.NoteSettings(s.Hard.State.Settings)
 		v.throttle.Adopt(&s.Hard.State.Roster)
+		if v.SnapshotStore != nil && !v.rep.HasWrongImage() {
+			v.SnapshotStore.Unshelve()
+		}
 	}
 	if v.tailer != nil && (s.Cut != nil || s.Reset != nil) {
 		v.tailer.CancelTrim()

@@ -272,63 +272,6 @@ func TestStatusShowsZeroingProgress(t *testing.T) {
 	}
 }
 
-// Two VMs of one host that had the same disk both wrote to it, and nothing said so.
-func TestTwoWritersAtOneAddressAreDetected(t *testing.T) {
-	c := servertest.NewCluster(t, 1, nil)
-	c.Start(0)
-	connect := func(identity string, unnamed bool) *servertest.Conn {
-		return c.ConnectAs(0, volume.ClientInfo{Identity: identity, Unnamed: unnamed})
-	}
-	x := []byte("x")
-	for _, tc := range []struct {
-		name string
-		play func()
-		want bool
-	}{
-		{"several connections of one client", func() {
-			a, b := connect("10.0.0.9", true), connect("10.0.0.9", true)
-			a.Write(0, x)
-			b.Write(0, x)
-			a.Write(0, x)
-		}, false},
-		{"a new connection after an old one", func() {
-			a, b := connect("10.0.0.9", true), connect("10.0.0.9", true)
-			a.Write(0, x)
-			b.OpenLater()
-			b.Write(0, x)
-		}, false},
-		{"clients with a name", func() {
-			a, b := connect("db1", false), connect("db1", false)
-			a.Write(0, x)
-			b.OpenLater()
-			b.Write(0, x)
-			a.Write(0, x)
-		}, false},
-		{"two clients", func() {
-			a, b := connect("10.0.0.9", true), connect("10.0.0.9", true)
-			a.Write(0, x)
-			b.OpenLater()
-			b.Write(0, x)
-			a.Write(0, x)
-		}, true},
-	} {
-		tc.play()
-		v := c.Vol(0)
-		v.DetectClash()
-		if got := strings.Contains(c.Status(0).Reason, "10.0.0.9"); got != tc.want {
-			t.Errorf("%s: noticed %v, want %v; the status says %q", tc.name, got, tc.want, c.Status(0).Reason)
-		}
-		for _, conn := range v.Conns() {
-			conn.Close()
-		}
-		v.DetectClash()
-		if r := c.Status(0).Reason; r != "" {
-			t.Errorf("%s: when they have gone the status says %q", tc.name, r)
-		}
-		c.Await(0, "free", func(s client.VolumeStatus) bool { return s.Holder == "" })
-	}
-}
-
 // Restored data is archived once, in the first base, and not also as records.
 func TestVolumeIsArchivedWhenItIsFilled(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
@@ -49,6 +50,13 @@ func (l peerAdapter) MayHaveClients() bool {
 	return v.witness || v.activity.wroteLately(v.host.Clock()) || len(v.clients.list()) > 0
 }
 
+func (l peerAdapter) InSync() []roster.Server {
+	if r := l.v.published.roster.Load(); r != nil {
+		return r.InSync
+	}
+	return nil
+}
+
 func (l peerAdapter) Post(ev replica.Event)         { l.v.in.post(ev) }
 func (l peerAdapter) Warn(text string, args ...any) { l.v.logLimited(slog.LevelWarn, text, args...) }
 
@@ -69,9 +77,6 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 		return
 	}
 	switch m := msg.(type) {
-	case *wire.Scrub:
-		v.Scrubber.Receive(from, m)
-		return
 	case *wire.Allowance:
 		v.throttle.Receive(from.Peer(), m)
 		return

@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Comes from: a drain, balancing or `disk upgrade`. Does: names all that writes to the copy's store, and points it at
+// Comes from: a log that follows its image. Does: names all that writes to the copy's store, and points it at
 // another store. Goes to: package relocate, which copies and commits.
 
 // MoveStore moves the copy's log, snapshots, checksums and record of changes to another store, as fast as the disks

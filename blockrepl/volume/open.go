@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -56,10 +57,13 @@ func journalFailure(err error) *failure {
 // returned, and the volume depends on no disk.
 func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	start, broken := v.openFiles(logs)
-	if broken == nil || v.Store().IsData() {
+	if broken == nil || v.Store().IsData() && broken.what == "image" {
 		return start, broken
 	}
-	v.closeFiles()
+	v.closeFiles() // snapshots that are half loaded would have wrong blocks
+	if v.Store().IsData() {
+		return start, broken
+	}
 	v.home.Store(v.host.Stores.Data)
 	if id := v.UUID(); !id.IsZero() {
 		var err error
@@ -157,10 +161,7 @@ func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 		err = pointintime.HideHistory(log, &start)
 	}
 	if err == nil {
-		err = v.dropOutdatedSums(log)
-	}
-	if err == nil {
-		err = v.dropOutdatedChanges(log)
+		err = v.dropOutdated(log)
 	}
 	if err != nil {
 		return start, expect, err
@@ -251,7 +252,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		start.ImageMismatch = v.awaitsRecovery()
 	case !known && existed && !v.host.Disks.LeadsTo(v.opt.Image, found.Path) && start.DistrustReason == "" && !v.opt.Staged:
 		// The found image is spared. Without the mismatch, the empty one would create the volume a second time.
-		start.ImageMismatch = fmt.Sprintf("disk %s has an image of the volume, which `blockrepl volume recover %s` brings back", found.Disk, v.Name())
+		start.ImageMismatch = fmt.Sprintf("disk %s has an image of the volume, which `%v` brings back", found.Disk, finding.Run("volume recover", v.Name()))
 	case start.DistrustReason == "" && v.hasForgottenVolume(start):
 		start.ImageMismatch = forgottenText
 	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Staged:
@@ -271,10 +272,23 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		if why == "" || start.DistrustReason != "" {
 			return nil
 		}
+		if err := v.checkOwnDevice(start, why); err != nil {
+			return err
+		}
 		start.ImageMismatch = why
 	}
 	v.logr.Warn("image is not believed", "reason", cmp.Or(start.DistrustReason, start.ImageMismatch))
 	return nil
+}
+
+// checkOwnDevice refuses a device that the operator has named and that holds other data, because a resync would overwrite
+// it. The kernel may have given its name to another disk. why says how the device differs.
+func (v opener) checkOwnDevice(start *saved.Start, why string) error {
+	if !v.Image.Device() || v.host.LVM.Manages(v.opt.Image) || len(start.Hard.State.Copies()) < 2 || !v.sampler.IsForeign() {
+		return nil
+	}
+	return fmt.Errorf("%s; check that the path names the right device; if the device may be overwritten, wipe its start, and restart this server: dd if=/dev/zero of=%s bs=1M count=1 conv=fsync",
+		why, units.ShellWord(v.opt.Image))
 }
 
 const forgottenText = "the volume has existed, but the journal knows nothing of it; " +
@@ -412,4 +426,22 @@ func (v *Volume) scanBlank(ctx context.Context) {
 	v.logr.Info("the image is new: it holds nothing but zeroes", "image", v.opt.Image)
 	v.in.post(replica.Blank{})
 	_, _ = v.Status(ctx) // wait for the loop, so that the status shows the scan until its result is processed
+}
+
+// dropOutdated removes the checksums and the record of changes if the release that last ran the volume has not kept them.
+// It must be called before this run first stores the volume's state.
+func (v opener) dropOutdated(log *journal.Log) error {
+	kept, err := datadir.LoadUpkeep(log)
+	if err != nil {
+		return err
+	}
+	if !kept.Sums {
+		if err := v.Store().Sums.Remove(log.Volume()); err != nil {
+			return fmt.Errorf("remove outdated checksums: %w", err)
+		}
+	}
+	if !kept.Changes {
+		return v.Store().Changes.Remove(log.Volume())
+	}
+	return nil
 }

@@ -26,7 +26,7 @@ type Options struct {
 	Servers    []record.ServerID // a full copy each; the first creates the volume
 	Witnesses  []record.ServerID // vote and hold no data
 	Async      []record.ServerID // non-voting copies that writes do not wait for
-	OnDegraded roster.OnDegraded // 0: roster.Suspend
+	OnDegraded roster.OnDegraded // 0: the policy follows the members
 	Keep       int64             // bytes; 0: DefaultKeep
 	Shared     bool
 	// History is how far back every point in time of a new volume stays readable. SetHistory overrides it.
@@ -63,10 +63,15 @@ type Options struct {
 // NoHealing as Options.Placement.HealAfter turns healing off, where zero selects the default.
 const NoHealing time.Duration = -1
 
-// WithDefaults returns the options with zero fields replaced by their defaults.
+// WithDefaults returns the options with zero fields replaced by their defaults. The policy gets its default only once
+// the servers are known.
 func (v *Options) WithDefaults(dataDir string) Options {
 	o := *v
-	o.OnDegraded = cmp.Or(o.OnDegraded, roster.Suspend)
+	if o.OnDegraded == 0 && len(o.Servers) > 0 {
+		byDefault := roster.Options{Settings: o.Template.Settings}.WithDefaultPolicy(len(o.Servers) + len(o.Witnesses))
+		o.OnDegraded = byDefault.OnDegraded
+		o.Template.Settings = byDefault.Settings
+	}
 	o.Keep = cmp.Or(o.Keep, DefaultKeep)
 	o.Placement.HealAfter = max(0, o.Placement.HealAfter)
 	o.Image = cmp.Or(o.Image, datadir.ImageFile(dataDir, o.Name))

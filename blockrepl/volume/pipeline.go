@@ -34,6 +34,8 @@ func (a applyAdapter) Applied(resets uint64, seq record.Seq, missed []*record.Re
 	a.v.in.applied(resets, seq, missed)
 }
 
+func (a applyAdapter) AppliedEarly(seq record.Seq) { a.v.in.post(replica.AppliedEarly{Seq: seq}) }
+
 func (a applyAdapter) Synced(resets uint64, seq record.Seq, image []saved.Sample) {
 	if a.v.saveStampOrFail() {
 		a.v.in.synced(resets, seq, image)

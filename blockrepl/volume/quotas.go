@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -13,8 +12,6 @@ import (
 type Quotas interface {
 	// Ceilings returns the most requests and bytes per second that v may have; 0 means no ceiling. It does not block.
 	Ceilings(v *Volume) (iops, bandwidthBytes int64)
-	// Excess serves as snapshot.Options.Excess for v.
-	Excess(v *Volume, class reclaim.Class, more int64) reclaim.Excess
 	// TakeScheduled takes a snapshot of v, or returns a *directory.QuotaError.
 	TakeScheduled(ctx context.Context, v *Volume, name string) error
 	// LimitsSnapshots reports whether a quota limits the snapshots of v.
@@ -70,8 +67,4 @@ func (c *Conn) awaitResume(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-func (v *Volume) excess(class reclaim.Class, more int64) reclaim.Excess {
-	return v.host.Quotas.Excess(v, class, more)
 }

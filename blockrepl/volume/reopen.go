@@ -57,6 +57,7 @@ func (h *Host) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir
 		return h.reopenWitness(ctx, v, o)
 	}
 	again := v.successor()
+	defer h.endPlacing(v.Path())
 	o.Volume = again
 	o.retried = true
 	o.sameImageOnly = v.fault.awaitsRescuer.Load() && !v.InDataDir()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -26,7 +27,7 @@ func (v *Volume) PendingRollback() *writers.Rollback {
 	if b := v.published.rollback.Load(); b != nil || v.SnapshotStore == nil {
 		return b
 	}
-	// Versions before 0.2.0 record a rollback only in the snapshot, not in the client map that they store or send.
+	// Versions before 0.2.0 recorded a rollback only in the snapshot, not in the client map that they have stored.
 	if b, ok := v.SnapshotStore.Back(); ok {
 		return &writers.Rollback{Name: b.Name, To: b.Back}
 	}
@@ -38,7 +39,7 @@ func (v *Volume) CheckNoRollback() error {
 	if v.PendingRollback() == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: volume %s is going back to an earlier state; try again when the rollback has finished: blockrepl status %[2]s", replica.ErrRefused, v.Name())
+	return finding.Errorf("%w: volume %s is going back to an earlier state; try again when the rollback has finished: %v", replica.ErrRefused, v.Name(), finding.Run("status", v.Name()))
 }
 
 // rollbackAbort returns the error for a connecting client during a rollback, or nil.
@@ -97,7 +98,7 @@ func (v *Volume) driveRollback() {
 	}
 	v.rollbackStall.Store(stall)
 	if err != nil {
-		v.logLimited(slog.LevelWarn, "rollback is interrupted; the master tries again", "bookmark", b.Name, "err", err)
+		v.logLimited(slog.LevelWarn, "rollback is interrupted; the master tries again", "snapshot", b.Name, "err", err)
 	}
 }
 

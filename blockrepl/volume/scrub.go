@@ -20,7 +20,7 @@ import (
 // to: the Scrubber.
 
 func (v *Volume) newScrubber() *scrub.Scrubber {
-	return scrub.New(scrub.Options{Jobs: v.newJobs(), Self: v.host.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Relay: v.host.Relay, Image: v.Image, Slots: v.host.scrubSlots,
+	return scrub.New(scrub.Options{Jobs: v.newJobs(), Self: v.host.ID, Volume: &scrubAdapter{v: v}, Relay: v.host.Relay, Image: v.Image, Slots: v.host.scrubSlots,
 		Gate: v.Share.NewGate(pacer.Scrub), Saved: v.loadScrub(), Altering: func(x record.Extent) error { return v.changes.Alter(x) },
 		DeclareBreak: v.DeclareBreak, Logger: v.logr})
 }
@@ -96,12 +96,7 @@ func (h *Host) calledScrubber(ctx context.Context) (*scrub.Scrubber, error) {
 
 func (a *scrubAdapter) Identity() (string, record.VolumeID) { return a.v.Name(), a.v.UUID() }
 
-func (a *scrubAdapter) Link(id record.ServerID) scrub.Transport {
-	if l := a.v.host.Links.To(id); l != nil {
-		return l
-	}
-	return nil
-}
+func (a *scrubAdapter) Linked(id record.ServerID) bool { return a.v.host.Links.To(id) != nil }
 
 func (a *scrubAdapter) Pause()                   { a.v.Applier.Pause() }
 func (a *scrubAdapter) Resume()                  { a.v.Applier.Resume() }

@@ -154,6 +154,7 @@ func (h *Host) Open(volumes []Options) error {
 		if h.Disks.Several() { // publish it now, because the choice of a disk for the next volume must count it
 			h.set.Store(h.volumesNow().with(v))
 			h.changed(v)
+			h.endPlacing(v.Path())
 		}
 	}
 	h.set.Store(newVolumeSet(list))
@@ -201,6 +202,7 @@ func (h *Host) Start(ctx context.Context) error {
 // error. If the server is stopping, Add returns nil and ErrStopped.
 func (h *Host) Add(o Options) (*Volume, error) {
 	v, err := newVolume(h, o)
+	defer h.endPlacing(v.Path())
 	added := false
 	h.Links.Exchange(func() peer.Volume {
 		if h.Running.Err() != nil {
@@ -289,6 +291,7 @@ func (h *Host) replace(ctx context.Context, v *Volume, successor func() *Volume)
 		return nil
 	}
 	again := successor()
+	defer h.endPlacing(again.Path())
 	h.Links.Exchange(func() peer.Volume {
 		again.names.Store(v.names.Load()) // v may have been renamed meanwhile
 		list := slices.Clone(h.All())

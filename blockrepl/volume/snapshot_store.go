@@ -33,7 +33,7 @@ func (v *Volume) openSnapshotStore(start *saved.Start) error {
 		Gone: func(b *snapshot.Snapshot, why string) {
 			v.PostNote(&replica.Note{Text: replica.NoteSnapshotGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
-		Removed: v.emitSnapshotRemoved, Excess: v.excess,
+		Removed: v.emitSnapshotRemoved,
 	})
 	if v.published.uuid.Load() == nil {
 		return v.loadInheritedSnapshots(start.Last.Seq)
@@ -42,17 +42,21 @@ func (v *Volume) openSnapshotStore(start *saved.Start) error {
 	if err != nil {
 		return err
 	}
-	broken := cmp.Or(start.DistrustReason, start.ImageMismatch)
-	if sealed, err := datadir.Sealed(v.log.Load()); err != nil {
+	broken := start.DistrustReason
+	if kept, err := datadir.LoadUpkeep(v.log.Load()); err != nil {
 		return err
-	} else if !sealed {
+	} else if !kept.Snapshots {
 		broken = cmp.Or(broken, "an older version of the program has changed the image since")
 	}
 	if start.Hard.Resync != nil {
 		broken = cmp.Or(broken, "the image is being copied from another server")
 	}
 	reached := v.host.Data.HighWater.SnapshotLog(v.ID())
-	err = v.SnapshotStore.Load(log, start.Last.Seq, reached, broken)
+	load := v.SnapshotStore.Load
+	if broken == "" && start.Hard.DistrustReason == "" && start.ImageMismatch != "" { // the right image may come back
+		load = v.SnapshotStore.LoadShelved
+	}
+	err = load(log, start.Last.Seq, reached, cmp.Or(broken, start.ImageMismatch))
 	if err == nil && cmp.Or(start.DistrustReason, start.ImageMismatch) != "" {
 		err = v.SnapshotStore.SkipUnapplied(start.Hard.Checkpoint)
 	}
@@ -69,7 +73,7 @@ func (v *Volume) emitSnapshotRemoved(b *snapshot.Snapshot) {
 	if b.Name == writers.ConsistentSnapshot { // a standby makes and removes this snapshot every few seconds
 		return
 	}
-	e := client.StateChange{Kind: client.EventBookmarkRemoved, Text: "snapshot " + b.Name + " was removed", Heard: !v.published.hasLease(),
+	e := client.StateChange{Kind: client.EventSnapshotRemoved, Text: "snapshot " + b.Name + " was removed", Heard: !v.published.hasLease(),
 		Args: map[string]string{"bookmark": b.Name, "held": strconv.FormatBool(b.Held())},
 		Fact: fmt.Sprintf("%v snapshot %d=removed", v.UUID(), b.Seq)}
 	if b.Held() {

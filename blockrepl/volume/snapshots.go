@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
@@ -41,7 +42,8 @@ func (v pointInTimeAdapter) DriveRollback() { v.driveRollback() }
 func (v pointInTimeAdapter) State() pointintime.State {
 	p := &v.published
 	self, _ := p.roster.Load().Member(v.host.ID)
-	return pointintime.State{Committed: p.committed(), Mixed: record.Seq(p.mixedSeq.Load()), Size: p.size.Load(), Leads: p.hasLease(), Witness: self.Role == roster.Witness}
+	return pointintime.State{Committed: p.committed(), Mixed: record.Seq(p.mixedSeq.Load()), Size: p.size.Load(), Leads: p.hasLease(), Witness: self.Role == roster.Witness,
+		Roster: p.roster.Load()}
 }
 
 func (v pointInTimeAdapter) Pause(ctx context.Context) error {
@@ -51,7 +53,7 @@ func (v pointInTimeAdapter) Pause(ctx context.Context) error {
 	return nil
 }
 
-func (v pointInTimeAdapter) Describe(list *client.BookmarkList) {
+func (v pointInTimeAdapter) Describe(list *client.VolumeSnapshots) {
 	self := v.host.ID.String()
 	if v.Scrubber.Finding().Suspect() {
 		list.Differing = []string{self}
@@ -65,7 +67,7 @@ func (v pointInTimeAdapter) Describe(list *client.BookmarkList) {
 	list.UpSeconds = map[string]float64{self: time.Since(v.began).Seconds()}
 }
 
-func (v pointInTimeAdapter) Present(ctx context.Context) (client.Bookmark, error) {
+func (v pointInTimeAdapter) Present(ctx context.Context) (client.Snapshot, error) {
 	var size int64
 	conn, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: "diff", ReadOnly: true})
 	if err == nil {
@@ -75,7 +77,7 @@ func (v pointInTimeAdapter) Present(ctx context.Context) (client.Bookmark, error
 	if errors.Is(err, ErrAborted) {
 		err = fmt.Errorf("what %s holds now is not known: %w", v.Name(), err)
 	}
-	return client.Bookmark{Seq: uint64(v.Applier.Applied()), Time: v.host.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
+	return client.Snapshot{Seq: uint64(v.Applier.Applied()), Time: v.host.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
 }
 
 // snapshotTransfers fetches the snapshots that this server lacks, and borrows records that its journal no longer has.
@@ -118,14 +120,14 @@ func (v transferAdapter) Consistent() bool          { return v.published.consist
 func (v transferAdapter) Others() []record.ServerID { return v.host.Links.Others() }
 func (v transferAdapter) Restream()                 { v.host.Links.Restream(peerAdapter{v.Volume}) }
 
-func (v transferAdapter) Link(id record.ServerID) (linked, plain bool) {
+func (v transferAdapter) CarriesNoSnapshots(id record.ServerID) bool {
 	l := v.host.Links.To(id)
-	return l != nil, l != nil && !l.Private()
+	return l != nil && !l.Private() && l.Version() < wire.PlainSnapshotsVersion
 }
 
 func (v transferAdapter) FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) (failed, absent []record.ServerID) {
 	for _, r := range v.host.Conditions(ctx, servers, StatusQuery{Volume: v.Name()}, wait) {
-		if r.Answer.UUID == v.UUID().String() && (r.Answer.State == client.StateFailed || r.Answer.Disk != nil) {
+		if r.Answer.UUID == v.UUID().String() && (r.Answer.State == client.StateFailed || r.Answer.State == client.StateDiverged || r.Answer.Disk != nil) {
 			failed = append(failed, r.From)
 		} else if r.Err != nil && v.host.Links.Knows(r.From) {
 			absent = append(absent, r.From)

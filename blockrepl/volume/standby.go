@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -51,8 +52,8 @@ func (v *Volume) CheckNoStandby() error {
 	if s := v.Standby(); s == nil || s.Phase != writers.Following {
 		return nil
 	}
-	return fmt.Errorf("%w: volume %s is a standby, and follows its source; make the change there; or, if the source is lost: blockrepl backup activate %[2]s",
-		replica.ErrRefused, v.Name())
+	return finding.Errorf("%w: volume %s is a standby, and follows its source; make the change there; or, if the source is lost: %v",
+		replica.ErrRefused, v.Name(), finding.Run("backup activate", v.Name()))
 }
 
 // barsWriter reports whether a client may only read, because the volume is a standby or was superseded by its standby.

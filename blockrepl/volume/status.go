@@ -39,7 +39,6 @@ type Local struct {
 	ImagePlace     string // Image, or the setting that names its thin pool
 	SizeBytes      int64
 	Clients        []client.ClientStatus
-	Clash          string             // describes two clients that seem to share an identity, if any
 	Work           *client.WorkStatus // nil if none is running
 
 	Retry         time.Duration         // the longest interval between attempts to open the image
@@ -52,14 +51,13 @@ type Local struct {
 	ImageFull     bool                  // committed records are waiting for space in the image
 	GoesBack      bool                  // a rollback is running; its undo data needs space too
 	RollbackStall *RollbackStall        // set on the master if the rollback cannot proceed
-	Kept          string                // the name of the largest removed volume that still takes space on this server, or ""
 	Hangs         time.Duration         // how long the image has been hanging, or 0
 	Missing       []Missing             // files that were deleted or moved under the server
 	Unreadable    Unreadable            // read errors of the image
 	Verify        *client.VerifyFinding // differences between copies that no scrub could repair, or nil
 	Scrub         *client.ScrubStatus   // nil without an image
 
-	Snapshots        *client.BookmarkStatus // nil unless this server lacks a named snapshot
+	Snapshots        *client.SnapshotStatus // nil unless this server lacks a named snapshot
 	SnapshotFindings []transfer.Finding
 
 	Counters map[string]uint64 // in addition to those of replica.Status
@@ -115,25 +113,7 @@ func (v *Volume) Local() Local {
 	}
 	l.GoesBack = v.PendingRollback() != nil
 	l.RollbackStall = v.rollbackStall.Load()
-	if l.JournalFull || l.ImageFull { // only then, or a status of all volumes would list the removed ones once for each
-		l.Kept = v.host.LargestRemoved()
-	}
-	if t := v.clients.clash.Load(); t != nil {
-		l.Clash = t.text()
-	}
 	return l
-}
-
-// LargestRemoved returns NAME~UUID of the largest removed volume that this server keeps, or "".
-func (h *Host) LargestRemoved() (name string) {
-	var size int64
-	for _, e := range h.Catalog.Removed() {
-		if e.Size > size {
-			name = e.Aside(e.Name)
-			size = e.Size
-		}
-	}
-	return name
 }
 
 func (cs *clients) status() []client.ClientStatus {

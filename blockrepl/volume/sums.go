@@ -2,14 +2,11 @@ package volume
 
 import (
 	"cmp"
-	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
-	"github.com/blockrepl/blockrepl/journal"
 )
 
 // Comes from: the opening, creation and removal of a volume. Does: gives its image the checksums (sums) that belong to
@@ -17,19 +14,6 @@ import (
 
 // withoutSums turns checksums off. Only the linker sets it, for a build with which the benchmark measures their cost.
 var withoutSums string
-
-// dropOutdatedSums removes the image's checksums if a version without checksums, such as 0.2.0, has run the volume
-// since. It must be called before this run first stores the volume's state, which erases the evidence of that version.
-func (v *Volume) dropOutdatedSums(log *journal.Log) error {
-	summed, err := datadir.Summed(log)
-	if err != nil || summed {
-		return err
-	}
-	if err := v.Store().Sums.Remove(log.Volume()); err != nil {
-		return fmt.Errorf("remove outdated checksums: %w", err)
-	}
-	return nil
-}
 
 // openSums opens the table of checksums for the image, or starts a new table if the image is new or unused.
 func (v opener) openSums(start *saved.Start) (err error) {

@@ -151,15 +151,17 @@ func (v *Volume) submitResync(o *replica.ResyncTask) {
 		v.imageGen.Add(1)
 	}
 	resets := v.in.journalResets()
-	link := v.host.Links.To(o.To)
-	listsChanges := link == nil || link.Can(wire.CanListChanges) // without a link the task is about to be withdrawn
 	task := resync.Task{
 		ResyncTask: *o,
 		Gate:       v.Share.NewGate(rankOf(v.rep.Roster(), v.host.ID)),
 		Ask:        func(q *wire.HashQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) },
-		Helpers:    v.helpers(o.To, listsChanges),
-		Record:     v.changes,
-		Report:     func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
+		AskBlocks:  func(q *wire.BlockQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) },
+		AskChanges: func(ctx context.Context, q resync.ChangeQuery) (resync.ChangePage, error) {
+			return v.askChanges(ctx, o.To, q)
+		},
+		Helpers: v.helpers(o.To),
+		Record:  v.changes,
+		Report:  func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
 		Doubted: func(why error) {
 			v.logr.Info("the resync compares the whole image with the master's, and not only the blocks that are recorded as changed", "reason", why)
 			v.in.postIf(resets, replica.ResyncProgress{Task: o.ID, Doubted: true})
@@ -173,20 +175,14 @@ func (v *Volume) submitResync(o *replica.ResyncTask) {
 			v.host.Links.Close(peerAdapter{v}, o.To, o.Session, "resync: "+err.Error())
 		},
 	}
-	if listsChanges {
-		task.AskBlocks = func(q *wire.BlockQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) }
-		task.AskChanges = func(ctx context.Context, q resync.ChangeQuery) (resync.ChangePage, error) {
-			return v.askChanges(ctx, o.To, q)
-		}
-	}
 	v.transfers.copier.Submit(task)
 }
 
 // helpers returns the servers other than the master from which a resync can fetch blocks: the linked copies in sync.
-// With scattered it returns only those that can answer a BlockQuery. Only the loop may call it.
-func (v *Volume) helpers(master record.ServerID, scattered bool) (list []resync.Helper) {
+// Only the loop may call it.
+func (v *Volume) helpers(master record.ServerID) (list []resync.Helper) {
 	for _, m := range v.rep.Roster().InSync {
-		if l := v.host.Links.To(m.ID); l != nil && m.ID != master && (!scattered || l.Can(wire.CanListChanges)) {
+		if l := v.host.Links.To(m.ID); l != nil && m.ID != master {
 			list = append(list, resync.Helper{Ask: func(q *wire.HashQuery) { l.Send(v.tag, q) }, AskBlocks: func(q *wire.BlockQuery) { l.Send(v.tag, q) }})
 		}
 	}

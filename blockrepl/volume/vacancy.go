@@ -30,8 +30,8 @@ const (
 	vacancyKept = 10 * time.Second
 )
 
-// allocatedRoute returns the parts of a range that take space on a server's copy. Servers of release 0.4.0 lack the
-// route, so every trim gets a record if one of them has a copy.
+// allocatedRoute returns the parts of a range that take space on a server's copy. Every trim gets a record while
+// a copy does not answer.
 var allocatedRoute = relay.Route[record.Extent, repair.Set]{Path: "/peer/volumes/{name}/allocated"}
 
 // vacancy caches which ranges take no disk space on any other copy of the volume.

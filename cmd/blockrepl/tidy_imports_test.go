@@ -16,10 +16,11 @@ import (
 var floors = []string{"sim", "plugs", "front", "operation", "server", "cluster", "volume", "link", "report", "store", "base", "core", "client"}
 
 // otherFloors has the packages whose floor is not their folder. The folder snapshot gathers one subject, so it spans
-// three floors. Packages backoff and parse import nothing, so the client may use them too.
+// three floors. Packages backoff and parse import nothing, so the client may use them too. Package status
+// asks the whole server and its plugs.
 var otherFloors = map[string]string{
 	"snapshot/pointintime": "volume", "snapshot/transfer": "volume", "snapshot": "store", "snapshot/schedule": "core",
-	"base/backoff": "client", "base/parse": "client",
+	"report/status": "operation", "base/backoff": "client", "base/parse": "client",
 }
 
 // features are the folders that stand beside the floors.

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 // Comes from: the command activate. Does: has the servers activate standbys. Goes to: commands.go, which prints the objects.
@@ -49,7 +50,7 @@ func printActivations(w io.Writer, r *client.ActivateReport, dryRun bool) {
 			fmt.Fprintf(w, "%s %s with %s\n", verb, v.Volume, state)
 		}
 		if v.Incomplete != "" && v.Failure == "" {
-			fmt.Fprintf(w, "  %s\n", v.Warning())
+			fmt.Fprintf(w, "  %s\n", wording.ActivationWarning(v))
 		}
 	}
 	for _, warning := range append(r.Settings.Troubles(), r.Warnings...) {

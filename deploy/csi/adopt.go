@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: a volume that the driver has not created, such as an imported disk. Does: labels the volume, and prints a
@@ -88,13 +89,13 @@ func chooseAdopted(s *clusterState, notes map[string]string, wanted *record) (*c
 	}
 	switch {
 	case v == nil:
-		return nil, fmt.Errorf("there is no volume %q; see `blockrepl volume list`", wanted.Volume)
+		return nil, fmt.Errorf("there is no volume %q; see `%v`", wanted.Volume, finding.Run("volume list"))
 	case v.State == client.StateUnreachable:
 		return nil, errors.New(stateText(v))
 	case !claimable(v):
 		return nil, fmt.Errorf("volume %s is only partly filled with data; wait for its import, or repeat the import", v.Name)
 	case v.Standby != nil:
-		return nil, fmt.Errorf("volume %s is a standby, or superseded; see `blockrepl status %[1]s`", v.Name)
+		return nil, fmt.Errorf("volume %s is a standby, or superseded; see `%v`", v.Name, finding.Run("status", v.Name))
 	}
 	r, _ := parseRecord(notes[v.UUID], v.Name)
 	if r != nil && !r.Released && (r.PV != adoptedName(v) || r.claimName() != wanted.claimName()) {

@@ -7,30 +7,41 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
-// oneAnswer answers every request with its value.
-type oneAnswer struct{ value any }
+// losingServer answers like a server on which each change of options deletes the history.
+type losingServer struct{}
 
-func (a oneAnswer) RoundTrip(*http.Request) (*http.Response, error) {
+func (losingServer) RoundTrip(q *http.Request) (*http.Response, error) {
+	const loss = "the whole history"
 	w := httptest.NewRecorder()
 	w.Header().Set("Content-Type", "application/json")
-	err := json.NewEncoder(w).Encode(a.value)
+	var answer any = client.VolumeResource{Set: &client.SetReport{Loss: loss}}
+	if !q.URL.Query().Has("accept_loss") {
+		w.WriteHeader(http.StatusConflict)
+		answer = client.CommandError{Text: "refused", Code: client.CodeRefused, Cause: client.CauseNeedsOverride, Loss: loss}
+	}
+	err := json.NewEncoder(w).Encode(answer)
 	return w.Result(), err
 }
 
-func TestChangeOfOptionsLogsWhatItDeletes(t *testing.T) {
-	list := client.BookmarkList{History: map[string]client.HistoryStatus{"a": {WantedSeconds: 24 * 3600, Since: time.Now().Add(-5 * time.Hour)}}}
-	for history, deletes := range map[string]bool{"1h": true, "7d": false} {
-		var log strings.Builder
-		c := &controller{cluster: cluster{client.NewWithTransport("unix:/unused", oneAnswer{list})}, log: slog.New(slog.NewTextHandler(&log, nil))}
-		p := must(parseParameters(nil, map[string]string{"history": history}))(t)
-		check(t, c.change(t.Context(), &client.ClusterVolume{Name: "db"}, &p))
-		if strings.Contains(log.String(), "the history from") != deletes {
-			t.Errorf("history=%s: the log is %q", history, &log)
-		}
+func TestChangeOfOptionsDeletesOnlyIfTheClassAcceptsIt(t *testing.T) {
+	var log strings.Builder
+	c := &controller{cluster: cluster{client.NewWithTransport("unix:/unused", losingServer{})}, log: slog.New(slog.NewTextHandler(&log, nil))}
+	change := func(class map[string]string) error {
+		p := must(parseParameters(nil, class))(t)
+		return c.change(t.Context(), &client.ClusterVolume{Name: "db"}, &p)
+	}
+	err := change(map[string]string{"history": "1h"})
+	if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "would delete the whole history") {
+		t.Errorf("without %s: %v", acceptLossKey, err)
+	}
+	check(t, change(map[string]string{"history": "1h", acceptLossKey: "true"}))
+	if !strings.Contains(log.String(), "the whole history") {
+		t.Errorf("the log is %q", &log)
 	}
 }

@@ -14,17 +14,17 @@ import (
 )
 
 // startLoops starts the background loops that need the Kubernetes API: the recorder of claims, the drain guards, the
-// fitter of the servers' pods, the room maker and the check of the shares' Services. They end with ctx.
+// watch of pending pods and the check of the shares' Services. They end with ctx.
 // Both replicas of the controller run them, which is safe because each round reads the state anew
 // and corrects what differs, and because the guards coordinate through their ledger.
 func (c *controller) startLoops(ctx context.Context, o options, running *sync.WaitGroup) error {
 	keepsServices := o.shares != "" && o.node == ""
-	if !o.record && o.guards == "" && !o.fitServers && !o.makeRoom && !keepsServices {
+	if !o.record && o.guards == "" && !o.watchPods && !keepsServices {
 		return nil
 	}
 	api, err := kubeapi.InCluster()
 	if err != nil {
-		return fmt.Errorf("--record-claims, --guards, --fit-servers, --make-room and --shares need Kubernetes: %w", err)
+		return fmt.Errorf("--record-claims, --guards, --watch-pods and --shares need Kubernetes: %w", err)
 	}
 	if o.record {
 		r := &recorder{cluster: c.cluster, api: api, wakeups: make(chan struct{}, 1)}
@@ -39,16 +39,10 @@ func (c *controller) startLoops(ctx context.Context, o options, running *sync.Wa
 			repeat(ctx, g.round, guardEvery, nil, c.log, "the guard pods, which delay the drain of a node that volumes need, are not up to date")
 		})
 	}
-	if o.fitServers {
-		f := &serverFitter{api: api, log: c.log}
+	if o.watchPods {
+		w := &pendingWatch{api: api, log: c.log}
 		running.Go(func() {
-			repeat(ctx, f.round, fitEvery, nil, c.log, "a server's pod on a full node may not start, or not get its requests")
-		})
-	}
-	if o.makeRoom {
-		m := &roomMaker{api: api, log: c.log}
-		running.Go(func() {
-			repeat(ctx, m.round, fitEvery, nil, c.log, "the pod of a server or driver may not get its room back on a full node")
+			repeat(ctx, w.round, pendingEvery, nil, c.log, "the pod of a server or driver gets no event if it waits on a full node")
 		})
 	}
 	if keepsServices {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -118,7 +119,7 @@ func (c cluster) lookUp(ctx context.Context, s *clusterState, id string) (*clien
 }
 
 // lookUpSnapshot returns the snapshot with an id. As in lookUp, NotFound means that it is certainly gone.
-func (c cluster) lookUpSnapshot(ctx context.Context, s *clusterState, text string) (v *client.ClusterVolume, b client.Bookmark, err error) {
+func (c cluster) lookUpSnapshot(ctx context.Context, s *clusterState, text string) (v *client.ClusterVolume, b client.Snapshot, err error) {
 	id, err := parseSnapshotID(text)
 	if err != nil {
 		return nil, b, err
@@ -126,21 +127,21 @@ func (c cluster) lookUpSnapshot(ctx context.Context, s *clusterState, text strin
 	if v, err = c.lookUp(ctx, s, id.volume); err != nil {
 		return nil, b, err
 	}
-	list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
-	switch i := slices.IndexFunc(list.Bookmarks, id.matches); {
+	list, err := c.admin.ByID(v.UUID).Snapshots(ctx, v.Name)
+	switch i := slices.IndexFunc(list.Snapshots, id.matches); {
 	case err != nil:
 		return nil, b, rpcError(err, codes.Unavailable)
 	case i >= 0:
-		return v, list.Bookmarks[i], nil
+		return v, list.Snapshots[i], nil
 	case len(list.Silent) > 0:
 		return nil, b, status.Errorf(codes.Unavailable, "snapshot %s of volume %s is on no server that answers; start or replace these: %s",
 			id.name, v.Name, strings.Join(slices.Sorted(maps.Keys(list.Silent)), ", "))
 	}
-	return nil, b, status.Errorf(codes.NotFound, "volume %s has no snapshot %s; if you did not delete it, see `blockrepl events %[1]s`", v.Name, id.name)
+	return nil, b, status.Errorf(codes.NotFound, "volume %s has no snapshot %s; if you did not delete it, see `%v`", v.Name, id.name, finding.Run("events", v.Name))
 }
 
-func errLostSnapshot(v *client.ClusterVolume, b client.Bookmark) error {
-	return status.Errorf(codes.NotFound, "snapshot %s of volume %s is lost: no copy has its content; see `blockrepl status %[2]s`", b.Name, v.Name)
+func errLostSnapshot(v *client.ClusterVolume, b client.Snapshot) error {
+	return status.Errorf(codes.NotFound, "snapshot %s of volume %s is lost: no copy has its content; see `%v`", b.Name, v.Name, finding.Run("status", v.Name))
 }
 
 // removed returns the name under which a removed volume is kept, or "".
@@ -167,7 +168,7 @@ func rpcError(err error, refused codes.Code) error {
 	code := codes.Unavailable
 	text := errorText(err)
 	if text != err.Error() {
-		text += "; see `blockrepl status`"
+		text += "; see `" + finding.Run("status").Text + "`"
 	}
 	if e, ok := errors.AsType[*client.CommandError](err); ok {
 		switch e.Code {

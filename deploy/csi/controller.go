@@ -5,7 +5,6 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -82,14 +81,17 @@ func (c *controller) withVolume(ctx context.Context, id string, do func(*client.
 // DeleteVolume removes a volume. It refuses while the volume has CSI snapshots, because they would be deleted with it.
 func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
 	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *clusterState) error {
-		list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
+		list, err := c.admin.ByID(v.UUID).Snapshots(ctx, v.Name)
+		if err == nil {
+			err = list.CheckCurrent()
+		}
 		if err != nil {
 			return rpcError(err, codes.Unavailable)
 		}
-		if i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return ownSnapshot(b.Name) }); i >= 0 {
-			return status.Errorf(codes.FailedPrecondition, "volume %s holds snapshot %s; delete its snapshots first", v.Name, list.Bookmarks[i].Name)
+		if i := slices.IndexFunc(list.Snapshots, func(b client.Snapshot) bool { return ownSnapshot(b.Name) }); i >= 0 {
+			return status.Errorf(codes.FailedPrecondition, "volume %s holds snapshot %s; delete its snapshots first", v.Name, list.Snapshots[i].Name)
 		}
-		if err := checkAdminHolds(v, list.Bookmarks...); err != nil {
+		if err := checkAdminHolds(v, list.Snapshots...); err != nil {
 			return err
 		}
 		if c.jobs.reads(v.UUID) {
@@ -101,7 +103,7 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 				return err
 			}
 		}
-		_, err = c.admin.ByID(v.UUID).Remove(ctx, v.Name, client.RemoveRequest{})
+		_, err = c.admin.ByID(v.UUID).Remove(ctx, v.Name, client.RemoveRequest{AsPlatform: true})
 		if err != nil && v.Clients() == 0 && c.lacksServers(ctx) {
 			return rpcError(err, codes.Unavailable)
 		}
@@ -126,7 +128,7 @@ func (c *controller) discard(ctx context.Context, id string) error {
 	if kept == "" {
 		return err
 	}
-	_, err = c.admin.Remove(ctx, kept, client.RemoveRequest{})
+	_, err = c.admin.Remove(ctx, kept, client.RemoveRequest{AcceptLoss: true})
 	return rpcError(err, codes.Unavailable)
 }
 
@@ -160,29 +162,24 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, q *csi.Controll
 			c.note(ctx, c.log, v, claimLabel(q.GetMutableParameters()), "")
 		}
 		if p.settings != (client.SetRequest{}) {
-			err = c.change(ctx, v, &p)
+			return c.change(ctx, v, &p)
 		}
-		return rpcError(err, codes.Unavailable)
+		return nil
 	})
 }
 
-// change sets the options of a volume. If the new options delete snapshots or history, it only logs a warning, because
-// CSI has no way to ask the user first.
+// change sets the options of a volume. CSI has no way to ask the user, so the class itself must accept any loss.
 func (c *controller) change(ctx context.Context, v *client.ClusterVolume, p *parameters) error {
-	admin := c.admin.ByID(v.UUID)
-	loss := ""
-	if p.options.MayDelete() {
-		list, err := admin.Bookmarks(ctx, v.Name)
-		if err != nil {
-			return err
-		}
-		loss = p.options.Loss(&list, time.Now())
+	q := p.settings
+	q.AcceptLoss = p.acceptLoss
+	r, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, q)
+	if loss := client.LossOf(err); loss != "" {
+		return invalid("the new options of volume %s would delete %s; if nobody needs that, use a class with the parameter %s: \"true\"", v.Name, loss, acceptLossKey)
 	}
-	if loss != "" { // log before the change, because a retry after a lost answer would find nothing to report
-		c.log.Warn("the new options of a volume delete a part of its history or snapshots", "volume", v.Name, "deletes", loss)
+	if r.Loss != "" {
+		c.log.Warn("the new options of a volume delete a part of its history or snapshots", "volume", v.Name, "deletes", r.Loss)
 	}
-	_, err := admin.Set(ctx, v.Name, p.settings)
-	return err
+	return rpcError(err, codes.Unavailable)
 }
 
 func (c *controller) ValidateVolumeCapabilities(ctx context.Context, q *csi.ValidateVolumeCapabilitiesRequest) (*csi.ValidateVolumeCapabilitiesResponse, error) {

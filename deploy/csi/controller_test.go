@@ -43,11 +43,11 @@ func (r *rig) wantData(c *claim, want []byte) {
 	}
 }
 
-func (r *rig) wantSnapshots(c *claim, want int) []client.Bookmark {
+func (r *rig) wantSnapshots(c *claim, want int) []client.Snapshot {
 	r.t.Helper()
-	list := must(r.admin.Bookmarks(r.t.Context(), volumeName(c.name)))(r.t).Bookmarks
+	list := must(r.admin.Snapshots(r.t.Context(), volumeName(c.name)))(r.t).Snapshots
 	if len(list) != want {
-		r.t.Fatalf("%s has bookmarks %+v, want %d", c.name, list, want)
+		r.t.Fatalf("%s has snapshots %+v, want %d", c.name, list, want)
 	}
 	return list
 }
@@ -109,7 +109,7 @@ func TestOnlyTheNewestGrantWrites(t *testing.T) {
 
 	// A rollback gives all clients the same token, which must not make each former node an owner.
 	d.snapshot(c, "now")
-	must(r.admin.Rollback(t.Context(), volumeName("db"), client.RollbackRequest{To: snapshotName("now"), Force: true}))(t)
+	must(r.admin.Rollback(t.Context(), volumeName("db"), client.RollbackRequest{To: snapshotName("now"), IgnoreSpace: true, Disconnect: true}))(t)
 	var before map[string]string
 	await(t, "the rollback is over", func() (err error) { before, err = d.grant(c, "a/one"); return err })
 	after := must(d.grant(c, "d/two"))(t)
@@ -172,7 +172,7 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 	st := r.status(clone.name)
 	if p := st.Placement; clone.CapacityBytes != 32*mib || st.SizeBytes != 32*mib || !st.Shared || st.Master != "b" || len(st.InSync) != 2 || st.History == nil ||
 		p == nil || p.Apart != "zone" || !slices.Equal(p.Tags, []string{"ssd"}) || p.HealAfterSeconds != 3600 ||
-		st.Settings == nil || st.Settings.Bookmarks != "daily:7" || st.Settings.Follow != "master" ||
+		st.Settings == nil || st.Settings.Snapshots != "daily:7" || st.Settings.Follow != "master" ||
 		st.Settings.IOPS != 50000 || st.Settings.BandwidthBytes != 1<<30 {
 		t.Errorf("the clone does not follow its request: %+v, %+v", st, p)
 	}
@@ -275,7 +275,7 @@ func TestGroupSnapshot(t *testing.T) {
 	}
 	// An interrupted attempt has left the name on one volume, at another instant.
 	name := groupStem("both") + groupMembers([]string{data.VolumeId, log.VolumeId})
-	must(r.admin.Bookmark(t.Context(), volumeName("data"), client.BookmarkRequest{Name: name}))(t)
+	must(r.admin.Snapshot(t.Context(), volumeName("data"), client.SnapshotRequest{Name: name}))(t)
 	r.write(data, []byte("TABLE"))
 
 	group := must(take(data.VolumeId, log.VolumeId))(t)

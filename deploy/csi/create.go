@@ -30,7 +30,7 @@ import (
 const healAfterDefault = time.Hour
 
 // setLast selects the options that finish sets after the volume is created, because a clone would not inherit them from
-// NAME.partial, or because servers of 0.3.0 reject them at creation. History is among them, because that of an
+// NAME.partial. History is among them, because that of an
 // interrupted clone would otherwise begin only after the pod's first writes.
 func setLast(o *option.Option) bool {
 	return o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.ScrubEvery || o.Name == option.History
@@ -187,7 +187,7 @@ type members struct {
 // membersOfSource returns the members of the volume source as those for its clone, because only they can copy it
 // without using the network. It returns no members unless they suit the clone's storage class and are no fuller than
 // other servers.
-func (c *creation) membersOfSource(ctx context.Context, s *clusterState, source *client.ClusterVolume, at *client.Bookmark) members {
+func (c *creation) membersOfSource(ctx context.Context, s *clusterState, source *client.ClusterVolume, at *client.Snapshot) members {
 	var on members
 	on.servers, on.witnesses = cloneMembers(source, s, &c.parameters, preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements()))
 	if on.servers == nil || c.options[option.Servers] != "" || !figures.CloneStays(s.Servers, on.servers, c.wish(), at.SizeBytes) {
@@ -231,7 +231,7 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 	}
 	source, at, err := c.sourceSnapshot(ctx, s)
 	if partial != nil && (notFound(err) || err == nil && (partial.SizeBytes != at.SizeBytes || partial.Shared != c.shared)) {
-		if _, err := c.admin.ByID(partial.UUID).Remove(ctx, partial.Name, client.RemoveRequest{}); err != nil {
+		if _, err := c.admin.ByID(partial.UUID).Remove(ctx, partial.Name, client.RemoveRequest{AsPlatform: true}); err != nil {
 			return nil, rpcError(err, codes.Unavailable)
 		}
 		partial = nil
@@ -259,7 +259,7 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 
 // sourceSnapshot returns the volume and the snapshot to clone from. If the request's source is a volume, it takes a
 // temporary snapshot, or finds the one that an earlier attempt took.
-func (c *creation) sourceSnapshot(ctx context.Context, s *clusterState) (*client.ClusterVolume, client.Bookmark, error) {
+func (c *creation) sourceSnapshot(ctx context.Context, s *clusterState) (*client.ClusterVolume, client.Snapshot, error) {
 	source := c.request.GetVolumeContentSource()
 	if snapshot := source.GetSnapshot(); snapshot != nil {
 		v, b, err := c.lookUpSnapshot(ctx, s, snapshot.GetSnapshotId())
@@ -270,9 +270,9 @@ func (c *creation) sourceSnapshot(ctx context.Context, s *clusterState) (*client
 	}
 	v, err := c.lookUp(ctx, s, source.GetVolume().GetVolumeId())
 	if err != nil {
-		return nil, client.Bookmark{}, err
+		return nil, client.Snapshot{}, err
 	}
-	b, err := c.ensureSnapshot(ctx, v, client.BookmarkRequest{Name: cloneSnapshot(c.name), KeepSeconds: int64(cloneSnapshotKept.Seconds())})
+	b, err := c.ensureSnapshot(ctx, v, client.SnapshotRequest{Name: cloneSnapshot(c.name), KeepSeconds: int64(cloneSnapshotKept.Seconds())})
 	if b.Lost {
 		c.dropCloneSnapshot(ctx, s)
 		err = status.Errorf(codes.Unavailable, "snapshot %s of volume %s is lost; the next attempt takes another", b.Name, v.Name)
@@ -285,7 +285,7 @@ func (c *creation) sourceSnapshot(ctx context.Context, s *clusterState) (*client
 func (c *creation) dropCloneSnapshot(ctx context.Context, s *clusterState) {
 	id := c.request.GetVolumeContentSource().GetVolume().GetVolumeId()
 	if v := s.VolumeByID(id); v != nil && id != "" {
-		_, _ = c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, client.BookmarkRequest{Name: cloneSnapshot(c.name), Remove: true})
+		_, _ = c.admin.ByID(v.UUID).Snapshot(ctx, v.Name, client.SnapshotRequest{Name: cloneSnapshot(c.name), Remove: true})
 	}
 }
 
@@ -310,6 +310,6 @@ func (c *creation) finish(ctx context.Context, s *clusterState, v *client.Cluste
 	if len(last) == 0 {
 		return nil
 	}
-	_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, last.Set())
+	_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, last.SetOnNew())
 	return rpcError(err, codes.Unavailable)
 }

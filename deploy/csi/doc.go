@@ -16,10 +16,8 @@
 //	identify.go          a volume's claim, and the request that created it
 //	record.go, recorder.go  the record of a claim in its volume, which the archive keeps; reading it from Kubernetes
 //	guard.go             pods that hold up the drain of a needed node; guard_plan.go decides, and is pure
-//	guard_upgrade.go     taking over from the guards of 0.4.0
-//	server_requests.go   lowering the requests of a server's pod, so that it starts on a full node
-//	room.go              deleting a pod that has taken the room of a server or driver on a full node
-//	chores.go            the loops that run the guards, the recorder, the fitter of the servers' pods and the room maker
+//	pending.go           an event for the pod of a server or driver that waits for room on a full node
+//	chores.go            the loops that run the guards, the recorder and the watch of pending pods
 //	event.go             a warning in the events of a Kubernetes object
 //	commands.go, flags.go, manifests.go  the commands for the operator, their flags, and the objects that they print
 //	restore.go, activate.go, adopt.go  three of those commands, which call the admin API

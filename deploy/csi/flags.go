@@ -83,7 +83,7 @@ func parseCommand(name string, words []string) (*commandFlags, error) {
 func refuseDropped(set *flag.FlagSet) {
 	given := term.FlagValues{}
 	set.VisitAll(func(f *flag.Flag) {
-		name := cmp.Or(oldFlags[f.Name], f.Name)
+		name := f.Name
 		if o := option.Find(name); o != nil && name != "server" {
 			name = o.Flag()
 		}
@@ -92,9 +92,6 @@ func refuseDropped(set *flag.FlagSet) {
 		}
 	})
 }
-
-// oldFlags maps the earlier names of flags of restore to the present ones.
-var oldFlags = map[string]string{"from": "archive", "to": "at"}
 
 // singleValue is a flag's value that is also noted in given.
 type singleValue struct {
@@ -142,12 +139,12 @@ func (f *commandFlags) defineCommon(set *flag.FlagSet) {
 // defineRestore defines the flags of restore. The values of the flags that are volume options are collected in typed,
 // by option name.
 func (f *commandFlags) defineRestore(set *flag.FlagSet, typed map[string][]string) {
-	for text, spellings := range map[*string][]string{&f.archive.URL: {"archive", "from"}, &f.archive.Key: {"key"}, &f.at: {"at", "to"},
-		&f.source: {"source"}, &f.ofCluster: {"cluster"}, &f.project: {"project"}} {
-		for _, name := range spellings {
-			set.StringVar(text, name, "", "")
-		}
-	}
+	set.StringVar(&f.archive.URL, "archive", "", "")
+	set.StringVar(&f.archive.Key, "key", "", "")
+	set.StringVar(&f.at, "at", "", "")
+	set.StringVar(&f.source, "source", "", "")
+	set.StringVar(&f.ofCluster, "cluster", "", "")
+	set.StringVar(&f.project, "project", "", "")
 	set.BoolVar(&f.cancel, "cancel", false, "")
 	set.BoolVar(&f.volumesOnly, "volumes-only", false, "")
 	set.BoolVar(&f.ignoreSpace, "ignore-space", false, "")
@@ -186,7 +183,7 @@ func (f *commandFlags) readOptions(typed map[string][]string) error {
 // moment converts the value of --at for the servers: a time becomes UTC, and anything else, such as a snapshot's name,
 // stays as it is. A time without a zone is read in this host's zone.
 func moment(at string) (string, error) {
-	switch t, err := client.ParseTime(at, time.Local); {
+	switch t, err := client.ParseTimeOn(at, time.Now()); {
 	case err == nil:
 		return t.UTC().Format(time.RFC3339Nano), nil
 	case errors.Is(err, client.ErrUnclearTime):

@@ -16,7 +16,7 @@ func TestOnlyAllocatedPiecesOfALargeVolumeAreRead(t *testing.T) {
 	t.Parallel()
 	r := startRig(t, "c", time.Minute)
 	const size, at = 5 << 30, 4<<30 + 8*mib
-	must(r.admin.Create(t.Context(), "vol0", client.CreateRequest{SizeBytes: size, Force: true}))(t)
+	must(r.admin.Create(t.Context(), "vol0", client.CreateRequest{SizeBytes: size, IgnoreSpace: true, NoMajority: true}))(t)
 	disk := must(client.Open(t.Context(), "vol0", r.nbd("c")))(t)
 	defer disk.Close()
 	must(disk.WriteAt(bytes.Repeat([]byte{1}, 2*mib), at))(t)

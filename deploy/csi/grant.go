@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -127,7 +128,7 @@ func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, nod
 	case err != nil || t.granted() && !t.taken:
 		return t.writer, err
 	case holder == commonWriter:
-		return 0, status.Errorf(codes.FailedPrecondition, "another node is writing to volume %s; `blockrepl status %[1]s` shows its server", v.Name)
+		return 0, status.Errorf(codes.FailedPrecondition, "another node is writing to volume %s; `%v` shows its server", v.Name, finding.Run("status", v.Name))
 	case holder != "":
 		return 0, heldByHand(v)
 	}

@@ -61,7 +61,7 @@ func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, q *csi.Creat
 // name. A complete set is consistent, because the servers name the snapshots only after they have proven that all show
 // the same instant.
 func (c cluster) ensureGroup(ctx context.Context, volumes []*client.ClusterVolume, name string) (snapshots []*csi.Snapshot, err error) {
-	q := client.GroupBookmarkRequest{Name: name}
+	q := client.GroupSnapshotRequest{Name: name}
 	for _, v := range volumes {
 		q.Volumes = append(q.Volumes, v.Name)
 		if b, ok, err := c.existing(ctx, v, name); err != nil {
@@ -74,14 +74,14 @@ func (c cluster) ensureGroup(ctx context.Context, volumes []*client.ClusterVolum
 		return snapshots, nil
 	}
 	if len(snapshots) > 0 { // an earlier attempt was interrupted
-		if _, err := c.admin.GroupBookmark(ctx, client.GroupBookmarkRequest{Name: name, Volumes: q.Volumes, Remove: true}); err != nil {
+		if _, err := c.admin.GroupSnapshot(ctx, client.GroupSnapshotRequest{Name: name, Volumes: q.Volumes, Remove: true, AsPlatform: true}); err != nil {
 			return nil, rpcError(err, codes.Unavailable)
 		}
 	}
-	r, err := c.admin.GroupBookmark(ctx, q)
+	r, err := c.admin.GroupSnapshot(ctx, q)
 	snapshots = nil
-	for i, taken := range r.Bookmarks {
-		snapshots = append(snapshots, snapshotOf(volumes[i], taken.Bookmark))
+	for i, taken := range r.Snapshots {
+		snapshots = append(snapshots, snapshotOf(volumes[i], taken.Snapshot))
 	}
 	return snapshots, rpcError(err, codes.Unavailable)
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
@@ -24,10 +25,9 @@ import (
 
 const (
 	// ledgerName is the name of the chart's ConfigMap. It owns all budgets, and each budget owns its pods. So Kubernetes
-	// deletes the guards when the chart is uninstalled or rolled back to 0.4.0, or when the guards are turned off.
+	// deletes the guards when the chart is uninstalled, or when the guards are turned off.
 	ledgerName = "blockrepl-drain-guards"
-	// guardPrefix starts each guard's name. It differs from oldGuardName, because a controller of 0.4.0 would delete
-	// pods whose names start with that.
+	// guardPrefix starts each guard's name.
 	guardPrefix = "drain-guard-"
 	// guardLabel is the label of a pod that holds the name of its guard.
 	guardLabel = topologyPrefix + "guard"
@@ -103,7 +103,7 @@ func (g *guards) round(ctx context.Context) error {
 		err = g.carryOut(ctx, d, warnings)
 	}
 	for node, why := range d.held {
-		warnings[node] = cmp.Or(warnings[node], "the drain waits: "+why+"; see `blockrepl status`, and "+g.advice(&d, node))
+		warnings[node] = cmp.Or(warnings[node], "the drain waits: "+why+"; see `"+finding.Run("status").Text+"`, and "+g.advice(&d, node))
 	}
 	for _, p := range d.pods {
 		if d.named[p.Metadata.Labels[guardLabel]] && p.Status.Phase == "Pending" && time.Since(p.Metadata.CreationTimestamp) > guardStart {
@@ -162,9 +162,6 @@ func (g *guards) decide(ctx context.Context, ledger map[string]string) (d guardD
 	} else if s.Incomplete != "" {
 		return d, errors.New(s.Incomplete)
 	}
-	if ledger, err = g.withOldLedger(ctx, ledger, budgets); err != nil {
-		return d, err
-	}
 	d.guardPlan = planGuards(s, hosts, guardsOf(budgets, d.pods), ledger, g.newSalt())
 	for _, p := range d.pods {
 		if name := p.Metadata.Labels[guardLabel]; name != "" && !d.named[name] {
@@ -176,7 +173,6 @@ func (g *guards) decide(ctx context.Context, ledger map[string]string) (d guardD
 			d.obsolete = append(d.obsolete, g.budgetsPath()+"/"+name)
 		}
 	}
-	d.obsolete = append(d.obsolete, g.obsoleteOldGuards(budgets, d.pods, d.unprotected)...)
 	return d, nil
 }
 

@@ -23,15 +23,15 @@ import (
 // guardedCluster is a model of the parts of Kubernetes that guards depend on: the API server, evictions, kubelet and
 // drains. Each node is named like its server. One goroutine at a time may use it.
 type guardedCluster struct {
-	t                 *testing.T
-	state             *clusterState
-	nodes             map[string]*fakeNode
-	pods              map[string]*guardPod
-	budgets           map[string]*fakeBudget
-	ledger, oldLedger map[string]string
-	version           int      // the ledger's resourceVersion
-	salts             int      // counts the calls of newSalt
-	events            []string // each has its node, and its message up to the advice
+	t       *testing.T
+	state   *clusterState
+	nodes   map[string]*fakeNode
+	pods    map[string]*guardPod
+	budgets map[string]*fakeBudget
+	ledger  map[string]string
+	version int      // the ledger's resourceVersion
+	salts   int      // counts the calls of newSalt
+	events  []string // each has its node, and its message up to the advice
 }
 
 type fakeNode struct {
@@ -86,8 +86,6 @@ func (k *guardedCluster) serve(q *http.Request) (code int, answer any) {
 	switch last := path.Base(q.URL.Path); q.Method + " " + last {
 	case "GET " + ledgerName:
 		answer = object{"metadata": object{"resourceVersion": strconv.Itoa(k.version)}, "data": k.ledger}
-	case "GET " + oldGuardName:
-		answer = object{"data": k.oldLedger}
 	case "PATCH " + ledgerName:
 		var patch ledgerPatch
 		decode(&patch)

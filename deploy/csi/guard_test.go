@@ -200,38 +200,6 @@ func TestNodesThatWereCordonedBeforeTheirGuardsAreToldHowToGoOn(t *testing.T) {
 	}
 }
 
-// Release 0.4.0 has released c, whose Node was then deleted, and holds up the drain of a.
-func TestDrainKeepsWaitingDuringTheUpgradeFrom040(t *testing.T) {
-	k := newGuardedCluster(t, stateOf("abc", "", "ABC"))
-	delete(k.nodes, "c")
-	k.oldLedger = map[string]string{"a": "kept", "b": "kept", "c": "released"}
-	k.budgets[oldGuardName] = &fakeBudget{Metadata: guardMetadata{Name: oldGuardName}}
-	for _, node := range []string{"a", "b"} {
-		p := &guardPod{Metadata: guardMetadata{Name: oldGuardName + "-" + node}}
-		p.Spec.NodeName = node
-		p.Status.Phase = "Running"
-		k.pods[p.Metadata.Name] = p
-	}
-	k.startDrain("a")
-	g := k.controller(nil)
-	k.settle(g)
-	if k.pods[oldGuardName+"-a"] == nil || k.budgets[oldGuardName] == nil || k.pods[oldGuardName+"-b"] != nil {
-		t.Fatalf("got the pods %v, want the old budget, and an old pod only on a", slices.Sorted(maps.Keys(k.pods)))
-	}
-
-	k.nodes["c"] = new(fakeNode)
-	k.settle(g)
-	if len(k.podsOn("a")) > 0 || k.budgets[oldGuardName] != nil {
-		t.Fatalf("got the pods %v, want none on a, and no old budget", slices.Sorted(maps.Keys(k.pods)))
-	}
-
-	k.budgets[oldGuardName] = &fakeBudget{Metadata: guardMetadata{Name: oldGuardName, CreationTimestamp: time.Now().Add(time.Hour)}}
-	k.settle(g)
-	if k.budgets[oldGuardName] == nil {
-		t.Error("the controller deletes the budget that a rollback has just created")
-	}
-}
-
 // before returns a controller's pause function, which calls do before the controller's request with that number.
 func before(request int, do func()) func() bool {
 	return func() bool {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	mount "k8s.io/mount-utils"
 )
@@ -38,7 +39,7 @@ func (s *clusterState) healthProblemsOf(v *client.ClusterVolume) (list healthPro
 
 // stateText describes a volume that is not healthy.
 func stateText(v *client.ClusterVolume) string {
-	return fmt.Sprintf("volume %s is %s: %s; see `blockrepl status %[1]s`", v.Name, v.State, v.Reason)
+	return fmt.Sprintf("volume %s is %s: %s; see `%v`", v.Name, v.State, v.Reason, finding.Run("status", v.Name))
 }
 
 // inspect returns the volume with an id, and the cluster's state. Unlike find, it also returns a volume that is

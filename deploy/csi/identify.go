@@ -94,7 +94,7 @@ func (p *parameters) contradicts(v *client.VolumeStatus) bool {
 	return p.copies != 0 && p.copies != copies && v.Move == nil ||
 		len(placement.Tags) > 0 && !slices.Equal(sorted(placement.Tags), sorted(p.tags())) ||
 		placement.Apart != "" && placement.Apart != p.apart() ||
-		settings.Bookmarks != "" && settings.Bookmarks != *cmp.Or(p.settings.Bookmarks, new(string))
+		settings.Snapshots != "" && settings.Snapshots != *cmp.Or(p.settings.Snapshots, new(string))
 }
 
 // note stores a label and an origin (the hash of the creating request) in a volume, unless they are "". The volume

@@ -15,8 +15,8 @@ const (
 	sizeMax      = 64 << 40
 	sectorBytes  = 512
 
-	// snapshotsMax bounds the named snapshots of a volume; further snapshots are refused. At 1024 the servers
-	// would drop the oldest.
+	// snapshotsMax bounds the named snapshots of a volume. It lies below the servers' limit, which leaves room for
+	// an admin's snapshots.
 	snapshotsMax = 1000
 	// cloneSnapshotKept is how long the snapshot of an abandoned clone stays on its source.
 	cloneSnapshotKept = 7 * 24 * time.Hour
@@ -47,25 +47,12 @@ const (
 	recordEvery = time.Minute
 	guardEvery  = 15 * time.Second
 	roundGap    = 5 * time.Second
-	// fitEvery is the interval at which the controller looks for a pod of a server or driver that waits for room on its node.
-	fitEvery = 10 * time.Second
-	// lowerAfter is the age from which such a pod of a server gets lower requests. It exceeds a pod's default grace period, so that
-	// evicted pods that can stop have usually done so. raiseAfter is how long its server and its node's driver then run
-	// before the requests are raised again, so that the evicted pods that were waiting for their volumes can stop.
-	lowerAfter = 35 * time.Second
-	raiseAfter = 20 * time.Second
-	// deleteAfter is how long another pod must have been chosen for a waiting pod before the controller deletes it. By
-	// then lower requests have had their chance, and so has the previous deletion, because a deleted pod gets at most
-	// deleteGraceSecondsMax to stop.
-	deleteAfter           = time.Minute
-	deleteGraceSecondsMax = 30
-	// deletionsMax bounds the pods that are deleted for one waiting pod, because deletions may not help at all, as when the
-	// scheduler is down.
-	deletionsMax = 10
+	// pendingEvery is the interval at which the controller looks for a pod of a server or driver that waits for room on its
+	// node. Such a pod gets an event after pendingMax, by which time the evicted pods that can stop have usually done so.
+	pendingEvery = 15 * time.Second
+	pendingMax   = time.Minute
 	// guardStart is how long a guard pod may be Pending before its node gets a warning event.
 	guardStart = time.Minute
-	// oldBudgetSpared is how long after its creation the budget of 0.4.0 is not deleted, so that a rollback can finish.
-	oldBudgetSpared = 30 * time.Second
 	// infoWait is how long a registering node waits for its server. Kubelet gives up after two minutes.
 	infoWait = 100 * time.Second
 

@@ -44,9 +44,7 @@ OPTIONS:
    --record-claims           in Kubernetes, note each claim in its volume, and so in the archive
    --guards NAMESPACE        in Kubernetes, keep pods there that hold up the drain of a needed node
    --guard-image IMAGE       the image of those pods
-   --fit-servers             in Kubernetes, lower the requests of a server's pod until it has
-                             started on a full node
-   --make-room               in Kubernetes, delete a pod that keeps a server or driver off a full node
+   --watch-pods              in Kubernetes, warn of a server or driver that waits on a full node
    --shares NAMESPACE        in Kubernetes, keep the Services of ReadWriteMany file systems there
    --addresses IP,...        with --node and --shares, where other nodes reach this one
    --run-dir DIR             with --node and --shares, keep mounts and passphrases there, in memory
@@ -77,8 +75,7 @@ type options struct {
 	record     bool
 	guards     string // the namespace of the guard pods; "" for none
 	guardImage string
-	fitServers bool
-	makeRoom   bool
+	watchPods  bool
 	shares     string       // the namespace of the shares' Services; "" for no shares
 	addresses  []netip.Addr // of this node
 	runDir     string
@@ -125,8 +122,7 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 	flags.BoolVar(&o.record, "record-claims", false, "")
 	flags.StringVar(&o.guards, "guards", "", "")
 	flags.StringVar(&o.guardImage, "guard-image", "", "")
-	flags.BoolVar(&o.fitServers, "fit-servers", false, "")
-	flags.BoolVar(&o.makeRoom, "make-room", false, "")
+	flags.BoolVar(&o.watchPods, "watch-pods", false, "")
 	flags.StringVar(&o.shares, "shares", "", "")
 	addresses := flags.String("addresses", "", "")
 	flags.StringVar(&o.runDir, "run-dir", "/run/blockrepl-csi", "")

@@ -12,6 +12,7 @@ import (
 	"text/template"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: the records of Kubernetes claims that a cluster's volumes carry. Does: decides, without I/O, which of
@@ -58,9 +59,10 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 		case !claimable(v):
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is not whole (only partly filled with data)", v.Name))
 		case v.Standby != nil:
-			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is a standby, or superseded; see `blockrepl status %[1]s`", v.Name))
+			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is a standby, or superseded; see `%v`", v.Name, finding.Run("status", v.Name)))
 		case r != nil && r.Ephemeral:
-			remarks = append(remarks, fmt.Sprintf("volume %s is left out: its Kubernetes claim %s was an ephemeral volume of a pod; once that pod is gone: blockrepl volume remove %[1]s", v.Name, r.claimName()))
+			remarks = append(remarks, fmt.Sprintf("volume %s is left out: its Kubernetes claim %s was an ephemeral volume of a pod; once that pod is gone: %v",
+				v.Name, r.claimName(), finding.Run("volume remove", v.Name)))
 		case errors.Is(err, errNoRecord) && !ownVolume(v.Name, v.Project):
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: %v", v.Name, err))
 		case err != nil:
@@ -70,7 +72,7 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 		}
 	}
 	for _, pattern := range unmatched {
-		problems = append(problems, fmt.Errorf("%q matches no volume and no Kubernetes claim; see `blockrepl volume list`", pattern))
+		problems = append(problems, fmt.Errorf("%q matches no volume and no Kubernetes claim; see `%v`", pattern, finding.Run("volume list")))
 	}
 	reported := map[string]bool{}
 	chosen = slices.DeleteFunc(chosen, func(x recordedVolume) bool {

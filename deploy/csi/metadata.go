@@ -65,7 +65,7 @@ type listing struct {
 	*metadataService
 	baseID, targetID string // baseID is "" if the call asks for the allocated blocks
 	volume           *client.ClusterVolume
-	base, target     client.Bookmark
+	base, target     client.Snapshot
 	baseErr          error       // why the base was not found, or nil; base then has only the name and the number in its id
 	hidden           int64       // the bytes of the LUKS header, which pods do not see; 0 for a claim without encryption
 	out              rangeWriter // counts offsets as pods do; its capacity is 0 until hidden is known
@@ -148,7 +148,7 @@ func (l *listing) findSnapshots(ctx context.Context) error {
 		if base.seq == 0 {
 			return l.baseErr
 		}
-		l.base = client.Bookmark{Name: base.name, Seq: base.seq}
+		l.base = client.Snapshot{Name: base.name, Seq: base.seq}
 	}
 	if l.base.Seq > l.target.Seq {
 		return invalid("the base snapshot %s is newer than the target snapshot %s", l.base.Name, l.target.Name)
@@ -157,7 +157,7 @@ func (l *listing) findSnapshots(ctx context.Context) error {
 }
 
 // findSnapshot looks up the snapshot *id. On success it stores the snapshot in *found, and its complete id in *id.
-func (l *listing) findSnapshot(ctx context.Context, s *clusterState, id *string, found *client.Bookmark) error {
+func (l *listing) findSnapshot(ctx context.Context, s *clusterState, id *string, found *client.Snapshot) error {
 	v, b, err := l.lookUpSnapshot(ctx, s, *id)
 	if err != nil {
 		return err

@@ -83,7 +83,7 @@ func (r *rig) blocksWithFault(ctx context.Context, base, target string, fault fu
 // startWithTwoSnapshots returns a volume with blocks so far apart that both kinds of list take several requests.
 func startWithTwoSnapshots(r *rig, servers, witnesses []string) (d *driver, db *claim, base, target string, written []span) {
 	d = r.startController("c")
-	request := client.CreateRequest{SizeBytes: 3 * extentsBytes, Servers: servers, Witnesses: witnesses, Force: true} // the disk may be smaller
+	request := client.CreateRequest{SizeBytes: 3 * extentsBytes, Servers: servers, Witnesses: witnesses, IgnoreSpace: true, NoMajority: true} // the disk may be smaller
 	v := must(r.admin.Create(r.t.Context(), volumeName("db"), request))(r.t)
 	db = &claim{name: "db", Volume: &csi.Volume{VolumeId: v.UUID, CapacityBytes: v.SizeBytes}}
 	base = d.snapshot(db, "base")
@@ -136,11 +136,11 @@ func TestDeletedBaseOfADiscardedHistoryIsRefused(t *testing.T) {
 	r.servers["c"].kill()
 	onA := client.New(client.Addr("unix:" + r.path("a.admin")))
 	defer onA.Close()
-	var taken client.BookmarkReport
+	var taken client.SnapshotReport
 	for _, remove := range []bool{false, true} {
-		taken = must(onA.Bookmark(t.Context(), volumeName("db"), client.BookmarkRequest{Name: "csi-discarded", Remove: remove}))(t)
+		taken = must(onA.Snapshot(t.Context(), volumeName("db"), client.SnapshotRequest{Name: "csi-discarded", Remove: remove, AsPlatform: remove}))(t)
 	}
-	discarded := snapshotID{db.VolumeId, taken.Bookmark.Name, taken.Bookmark.Seq}
+	discarded := snapshotID{db.VolumeId, taken.Snapshot.Name, taken.Snapshot.Seq}
 	r.servers["a"].kill()
 	r.servers["b"].kill()
 
@@ -151,7 +151,7 @@ func TestDeletedBaseOfADiscardedHistoryIsRefused(t *testing.T) {
 	r.servers["a"].start()
 	r.servers["b"].start()
 	await(t, "the split brain is resolved", func() error {
-		return errOf(r.admin.Resolve(t.Context(), volumeName("db"), client.ResolveRequest{Keep: "c", Force: true}))
+		return errOf(r.admin.Resolve(t.Context(), volumeName("db"), client.ResolveRequest{Keep: "c", Disconnect: true}))
 	})
 	r.awaitHealthy()
 	r.writeBlocks(db, 0, mib, 2*mib, 3*mib)

@@ -133,8 +133,8 @@ func (r *rig) content(snapshot string) []byte {
 // removeSnapshot removes a snapshot of the claim with that name, even if the snapshot belongs to a group.
 func (r *rig) removeSnapshot(claim, snapshot string) {
 	r.t.Helper()
-	request := client.BookmarkRequest{Name: must(parseSnapshotID(snapshot))(r.t).name, Remove: true}
-	must(r.admin.Bookmark(r.t.Context(), volumeName(claim), request))(r.t)
+	request := client.SnapshotRequest{Name: must(parseSnapshotID(snapshot))(r.t).name, Remove: true, AsPlatform: true}
+	must(r.admin.Snapshot(r.t.Context(), volumeName(claim), request))(r.t)
 }
 
 // changeRandomly writes, zeroes and trims some ranges. Many are unaligned, and some are longer than a snapshot's
@@ -169,7 +169,7 @@ func (d *driver) randomHistory(rng *rand.Rand, c, other *claim) []string {
 			must(d.rig.admin.Resize(t.Context(), volumeName(c.name), client.ResizeRequest{SizeBytes: c.CapacityBytes}))(t)
 		case 1:
 			to := must(parseSnapshotID(snapshots[rng.IntN(len(snapshots))]))(t)
-			must(d.rig.admin.Rollback(t.Context(), volumeName(c.name), client.RollbackRequest{To: to.name, Force: true}))(t)
+			must(d.rig.admin.Rollback(t.Context(), volumeName(c.name), client.RollbackRequest{To: to.name, IgnoreSpace: true, Disconnect: true}))(t)
 		case 2:
 			deleted := d.snapshot(c, name+"-deleted")
 			d.rig.change(c, func(disk *client.Disk) { changeRandomly(t, rng, disk) })

@@ -96,7 +96,7 @@ type snapshotID struct {
 
 func (s snapshotID) String() string { return fmt.Sprintf("%s@%s@%d", s.volume, s.name, s.seq) }
 
-func (s snapshotID) matches(b client.Bookmark) bool {
+func (s snapshotID) matches(b client.Snapshot) bool {
 	return b.Name == s.name && (s.seq == 0 || s.seq == b.Seq)
 }
 
@@ -108,7 +108,7 @@ func parseSnapshotID(text string) (s snapshotID, err error) {
 	if numbered {
 		s.seq, err = strconv.ParseUint(seq, 10, 64)
 	}
-	if err != nil || !volumeID.MatchString(volume) || !client.ValidBookmark(name) {
+	if err != nil || !volumeID.MatchString(volume) || !client.ValidSnapshot(name) {
 		return s, status.Errorf(codes.NotFound, "no snapshot has the id %q: want UUID@SNAPSHOT", text)
 	}
 	return s, nil

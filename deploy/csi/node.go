@@ -149,7 +149,7 @@ func usageOf(path string) ([]*csi.VolumeUsage, error) {
 		return nil, status.Errorf(codes.Internal, "statfs %s: %v", path, err)
 	}
 	return []*csi.VolumeUsage{
-		{Unit: csi.VolumeUsage_BYTES, Total: int64(fs.Blocks) * fs.Bsize, Available: int64(fs.Bavail) * fs.Bsize, Used: int64(fs.Blocks-fs.Bfree) * fs.Bsize},
+		{Unit: csi.VolumeUsage_BYTES, Total: int64(fs.Blocks) * fs.Frsize, Available: int64(fs.Bavail) * fs.Frsize, Used: int64(fs.Blocks-fs.Bfree) * fs.Frsize},
 		{Unit: csi.VolumeUsage_INODES, Total: int64(fs.Files), Available: int64(fs.Ffree), Used: int64(fs.Files - fs.Ffree)},
 	}, nil
 }

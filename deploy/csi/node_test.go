@@ -326,7 +326,7 @@ func testUnknownData(t *testing.T, node1, _ *driver) {
 func testRemoved(t *testing.T, node1, _ *driver) {
 	p := node1.schedule(node1.create(claim{name: "removed"}), node1).start()
 	check(t, p.write("before"))
-	must(node1.rig.admin.Remove(t.Context(), volumeName(p.name), client.RemoveRequest{Force: true}))(t)
+	must(node1.rig.admin.Remove(t.Context(), volumeName(p.name), client.RemoveRequest{Disconnect: true, NoMajority: true}))(t)
 	if p.write("after") == nil {
 		t.Error("a write to a removed volume succeeded")
 	}

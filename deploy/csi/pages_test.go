@@ -14,19 +14,18 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// pagedServer answers for volumes with these uuids, which ascend. It counts those whose status it sends. An old one
-// ignores the parameters, as a server of 0.4.0 does.
-func pagedServer(uuids []string, old bool, sent *atomic.Int64) *httptest.Server {
+// pagedServer answers for volumes with these uuids, which ascend. It counts those whose status it sends.
+func pagedServer(uuids []string, sent *atomic.Int64) *httptest.Server {
 	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		limit, _ := strconv.Atoi(q.Get(client.LimitParameter))
 		var list client.VolumeList
 		var state client.ClusterStatus
 		for _, uuid := range uuids {
-			if old || strings.Contains(q.Get(client.OnlyParameter), uuid) {
+			if strings.Contains(q.Get(client.OnlyParameter), uuid) {
 				state.ClusterVolumes = append(state.ClusterVolumes, client.ClusterVolume{UUID: uuid})
 			}
-			if old || uuid > q.Get(client.AfterParameter) && len(list.Volumes) < limit {
+			if uuid > q.Get(client.AfterParameter) && len(list.Volumes) < limit {
 				list.Volumes = append(list.Volumes, client.VolumeLine{UUID: uuid})
 			}
 		}
@@ -35,7 +34,7 @@ func pagedServer(uuids []string, old bool, sent *atomic.Int64) *httptest.Server 
 			json.NewEncoder(w).Encode(state)
 			return
 		}
-		if !old && len(list.Volumes) == limit {
+		if len(list.Volumes) == limit {
 			list.Next = list.Volumes[limit-1].UUID
 		}
 		json.NewEncoder(w).Encode(list)
@@ -55,21 +54,18 @@ func TestListReadsOnlyTheVolumesOfItsPage(t *testing.T) {
 		}
 		return ids, nil
 	}
-	for _, test := range []struct {
-		old   bool
-		limit int32
-	}{{false, 0}, {false, 151}, {true, 701}} { // an odd limit ends a page between the entries of one volume
+	for _, limit := range []int32{0, 151} { // an odd limit ends a page between the entries of one volume
 		var sent atomic.Int64
-		server := pagedServer(uuids, test.old, &sent)
+		server := pagedServer(uuids, &sent)
 		defer server.Close()
 		c := cluster{client.New(client.Addr(server.Listener.Addr().String()))}
 		defer c.admin.Close()
 		var got []string
 		for token := ""; len(got) <= len(want); {
 			sent.Store(0)
-			ids, next, err := listPage(t.Context(), c, twoEach, func(id string) string { return id }, token, test.limit)
-			if err != nil || test.limit == 151 && sent.Load() > 153 {
-				t.Fatalf("%+v: a page reads %d volumes: %v", test, sent.Load(), err)
+			ids, next, err := listPage(t.Context(), c, twoEach, func(id string) string { return id }, token, limit)
+			if err != nil || limit == 151 && sent.Load() > 153 {
+				t.Fatalf("limit %d: a page reads %d volumes: %v", limit, sent.Load(), err)
 			}
 			got = append(got, ids...)
 			if token = next; token == "" {
@@ -77,7 +73,7 @@ func TestListReadsOnlyTheVolumesOfItsPage(t *testing.T) {
 			}
 		}
 		if !slices.Equal(got, want) {
-			t.Errorf("%+v: the pages have %d entries, want %d in order", test, len(got), len(want))
+			t.Errorf("limit %d: the pages have %d entries, want %d in order", limit, len(got), len(want))
 		}
 	}
 }

@@ -26,6 +26,8 @@ const (
 	luks          = "luks"
 	// leaseKey names the parameter for the lease of a claim's share. The volume's context has it under the same key.
 	leaseKey = "lease"
+	// acceptLossKey names the parameter with which a VolumeAttributesClass may delete history or snapshots.
+	acceptLossKey = "accept_loss"
 )
 
 func invalid(format string, args ...any) error {
@@ -44,13 +46,14 @@ func required(fields ...string) error {
 
 // parameters are those of a storage class.
 type parameters struct {
-	copies    int // 0: the servers' default
-	encrypted bool
-	project   string // may contain namespaceVariable
-	lease     string // valid, or ""
-	options   option.Values
-	settings  client.SetRequest // the mutable options; nil fields are unset
-	warnings  []string          // about values that may be mistyped
+	copies     int // 0: the servers' default
+	encrypted  bool
+	acceptLoss bool
+	project    string // may contain namespaceVariable
+	lease      string // valid, or ""
+	options    option.Values
+	settings   client.SetRequest // the mutable options; nil fields are unset
+	warnings   []string          // about values that may be mistyped
 }
 
 func (p *parameters) tags() []string { return *cmp.Or(p.settings.Tags, new([]string)) }
@@ -88,6 +91,11 @@ func (p *parameters) add(in *option.Input, key, value string) error {
 		p.encrypted = strings.EqualFold(value, luks)
 		if !p.encrypted && !strings.EqualFold(value, option.Off) {
 			return fmt.Errorf("%s %q: want luks or off", key, value)
+		}
+	case key == acceptLossKey:
+		p.acceptLoss = value == "true"
+		if !p.acceptLoss && value != "false" {
+			return fmt.Errorf("%s %q: want true or false", key, value)
 		}
 	case key == leaseKey:
 		p.lease = value

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -35,7 +36,7 @@ func (c cluster) nameInProject(ctx context.Context, project, namespace, name str
 	p, err := c.admin.Project(ctx, project)
 	switch {
 	case client.CauseOf(err) == client.CauseNotFound:
-		return "", invalid("there is no project %s; have an admin type: blockrepl project create %[1]s --volumes '%[1]s-*'", project)
+		return "", invalid("there is no project %s; have an admin type: %v", project, finding.Run("project create", project, "--volumes", project+"-*"))
 	case err != nil:
 		return "", rpcError(err, codes.Unavailable)
 	case p.Incomplete != "":
@@ -65,15 +66,15 @@ func chooseName(p *client.ProjectDetail, name string) (string, error) {
 			return prefixedName(prefix, name), nil
 		}
 	}
-	return "", invalid("project %s needs a pattern of at most %d plain characters and a final *, such as shop-*; see `blockrepl project show %[1]s`", p.Name, projectPrefixMax)
+	return "", invalid("project %s needs a pattern of at most %d plain characters and a final *, such as shop-*; see `%v`", p.Name, projectPrefixMax, finding.Run("project show", p.Name))
 }
 
 // checkAdminHolds refuses to delete the snapshots of a project's volume if an admin holds one. The servers would allow
 // that, because the driver is an admin, but it acts for a team.
-func checkAdminHolds(v *client.ClusterVolume, list ...client.Bookmark) error {
-	i := slices.IndexFunc(list, func(b client.Bookmark) bool { return b.AdminHeld })
+func checkAdminHolds(v *client.ClusterVolume, list ...client.Snapshot) error {
+	i := slices.IndexFunc(list, func(b client.Snapshot) bool { return b.AdminHeld })
 	if i < 0 || v.Project == "" {
 		return nil
 	}
-	return status.Errorf(codes.FailedPrecondition, "an admin holds snapshot %s of %s; have an admin type: blockrepl snapshot release %[2]s@%[1]s", list[i].Name, v.Name)
+	return status.Errorf(codes.FailedPrecondition, "an admin holds snapshot %s of %s; have an admin type: %v", list[i].Name, v.Name, finding.Run("snapshot release", v.Name+"@"+list[i].Name))
 }

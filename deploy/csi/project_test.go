@@ -44,6 +44,6 @@ func TestClassPutsAClaimIntoTheProjectOfItsNamespace(t *testing.T) {
 		t.Errorf("got %v after %v", again.Volume, db.Volume)
 	}
 	wantCode(t, "beyond the quota", errOf(d.CreateVolume(d.ctx(), want("log").request())), codes.ResourceExhausted)
-	must(r.admin.Bookmark(t.Context(), "shop-csi-db", client.BookmarkRequest{Name: "kept", Hold: true}))(t)
+	must(r.admin.Snapshot(t.Context(), "shop-csi-db", client.SnapshotRequest{Name: "kept", Hold: true}))(t)
 	wantCode(t, "an admin's hold", d.delete(db), codes.FailedPrecondition)
 }

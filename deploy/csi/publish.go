@@ -50,9 +50,8 @@ func (n *node) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolumeRe
 }
 
 // refuseWithoutServer refuses a new mount at target while the node's server does not run. The pod would start with a volume
-// that cannot answer, and then could not stop, although it may hold the room that the server's new pod needs; see room.go.
-// A share is refused too, because the controller deletes no pod that runs with any of our volumes. A server that is only
-// slow causes no refusal.
+// that cannot answer, and then could not stop, although it may hold the room that the server's new pod needs; see pending.go.
+// A server that is only slow causes no refusal.
 //
 // The call neither waits nor reports Unavailable. After that code or an interrupted call, kubelet assumes that the mount
 // may exist, and keeps the deleted pod's room until a driver has unpublished it. But the driver may be waiting for that room.

@@ -24,9 +24,9 @@ const someUUID = "0b7e5c1a-9d3f-4e68-a2b4-5f60718293a4"
 func TestStoredNamesNeverChange(t *testing.T) {
 	m := backendID{Node: "n1", ID: someUUID, Volume: "csi-db", Client: "csi", Token: 7}
 	for got, want := range map[string]string{
-		volumeName("pvc-" + someUUID):                                           "csi-pvc-" + someUUID,
-		volumeName("my db[0]"):                                                  "csi-my-db-0-_193ec88318f4cde248938d64",
-		snapshotName("snapshot-" + someUUID):                                    "csi-snapshot-" + someUUID,
+		volumeName("pvc-" + someUUID):        "csi-pvc-" + someUUID,
+		volumeName("my db[0]"):               "csi-my-db-0-_193ec88318f4cde248938d64",
+		snapshotName("snapshot-" + someUUID): "csi-snapshot-" + someUUID,
 		groupStem("groupsnapshot-"+someUUID) + groupMembers([]string{"b", "a"}): "csig-groupsnapshot-" + someUUID + ".1eb7c54d",
 		snapshotID{someUUID, "csi-s", 12}.String():                              someUUID + "@csi-s@12",
 		owner("n1") + " " + ownWriter("n1") + " " + nodeID("a", "n1"):           "csi-lease/n1 csi/n1 a/n1",
@@ -46,7 +46,7 @@ func TestEveryNameMapsToItsOwnValidName(t *testing.T) {
 	seen := map[string]string{}
 	for _, name := range []string{"a", "A", "a.", "a-", "a_", "a b", "ä", "a.partial", "list", "9", "../a", long + "1", long + "2", fit("a.", 52), long[:52], long[:53]} {
 		volume, group := volumeName(name), groupStem(name)+groupMembers(nil)
-		if !client.ValidName(volume+client.PartialSuffix) || !ownVolume(volume, "") || !client.ValidBookmark(snapshotName(name)) || !client.ValidBookmark(group) {
+		if !client.ValidName(volume+client.PartialSuffix) || !ownVolume(volume, "") || !client.ValidSnapshot(snapshotName(name)) || !client.ValidSnapshot(group) {
 			t.Errorf("%q maps to %q, %q and %q", name, volume, snapshotName(name), group)
 		}
 		if id := (snapshotID{someUUID, group, 1 << 63}).String(); len(id) > 128 {
@@ -279,15 +279,15 @@ func TestJobOutlastsItsCallers(t *testing.T) {
 	})
 }
 
-// The servers would drop the oldest bookmark to free some space.
+// The servers would drop the oldest snapshot to free some space.
 func TestSnapshotBeyondTheLimitIsRefused(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, `{"bookmarks":[%s{"name":"last"}]}`, strings.Repeat(`{"name":"s"},`, snapshotsMax-1))
 	}))
 	defer server.Close()
 	c, v := cluster{client.New(client.Addr(server.Listener.Addr().String()))}, &client.ClusterVolume{Name: "db"}
-	wantCode(t, "one more", errOf(c.ensureSnapshot(t.Context(), v, client.BookmarkRequest{Name: "new"})), codes.ResourceExhausted)
-	must(c.ensureSnapshot(t.Context(), v, client.BookmarkRequest{Name: "last"}))(t)
+	wantCode(t, "one more", errOf(c.ensureSnapshot(t.Context(), v, client.SnapshotRequest{Name: "new"})), codes.ResourceExhausted)
+	must(c.ensureSnapshot(t.Context(), v, client.SnapshotRequest{Name: "last"}))(t)
 }
 
 func TestLostSnapshotIsNeitherReadyNorRestored(t *testing.T) {

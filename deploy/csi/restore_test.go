@@ -469,12 +469,12 @@ func TestServersAreAskedAboutTheVolumesOfAClaim(t *testing.T) {
 }
 
 func TestCommandsTakeTheFlagsOfRelease040InAnyOrder(t *testing.T) {
-	f := must(parseCommand("restore", strings.Fields("shop/* --all --to -1h lab/* --from=file:///a --key /k --copies 2 --tags a --tags b --shared --on-degraded suspend --timeout 2d --dry-run=true")))(t)
+	f := must(parseCommand("restore", strings.Fields("shop/* --all --at -1h lab/* --archive=file:///a --key /k --copies 2 --tags a --tags b --shared --on-degraded suspend --timeout 2d --dry-run=true")))(t)
 	got := fmt.Sprint(f.args, f.all, f.at, []string{f.archive.URL, f.archive.Key}, f.options.Values.Words(), f.timeout, f.dryRun)
 	if want := "[shop/* lab/*] true-1h[file:///a /k] [copies=2 on_degraded=suspend tags=a,b shared=yes] 48h0m0s true"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	for _, line := range []string{"restore --all --copies many", "restore --at a --to b", "restore --copies 1 --copies 2", "restore --at=", "restore --ignore-archive", "activate --at -1h", "claims --all"} {
+	for _, line := range []string{"restore --all --copies many", "restore --at a --at b", "restore --copies 1 --copies 2", "restore --at=", "restore --ignore-archive", "activate --at -1h", "claims --all"} {
 		words := strings.Fields(line)
 		if _, err := parseCommand(words[0], words[1:]); exitStatus(err) != 2 {
 			t.Errorf("%s: got %v, want wrong usage", line, err)

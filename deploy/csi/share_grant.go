@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/share/nodelist"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -66,7 +65,7 @@ func (c *controller) publishShare(ctx context.Context, v *client.ClusterVolume, 
 			return nil, invalid("the volume's attribute %v", err)
 		}
 	}
-	r, err := nodelist.Send(ctx, c.admin.ByID(v.UUID), v.Name, q)
+	r, err := c.admin.ByID(v.UUID).ChangeShareNodes(ctx, v.Name, q)
 	if err != nil {
 		return nil, rpcError(err, codes.FailedPrecondition)
 	}
@@ -83,7 +82,7 @@ func (c *controller) unpublishShare(ctx context.Context, v *client.ClusterVolume
 	if node != "" {
 		q = client.ShareNodesRequest{Remove: shareNode(node)}
 	}
-	r, err := nodelist.Send(ctx, c.admin.ByID(v.UUID), v.Name, q)
+	r, err := c.admin.ByID(v.UUID).ChangeShareNodes(ctx, v.Name, q)
 	if r.Removed {
 		c.removeService(ctx, v, &r.Share)
 	}
@@ -91,7 +90,7 @@ func (c *controller) unpublishShare(ctx context.Context, v *client.ClusterVolume
 }
 
 func (c *controller) removeShare(ctx context.Context, v *client.ClusterVolume, share *client.Share) error {
-	if _, err := c.admin.ByID(v.UUID).RemoveShare(ctx, v.Name, client.RemoveShareRequest{}); err != nil {
+	if _, err := c.admin.ByID(v.UUID).DeleteShare(ctx, v.Name, client.RemoveShareRequest{}); err != nil {
 		return rpcError(err, codes.FailedPrecondition)
 	}
 	c.removeService(ctx, v, share)

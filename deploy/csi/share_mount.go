@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/front/attach"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
@@ -159,17 +160,9 @@ func (n *node) stageShare(ctx context.Context, q *csi.NodeStageVolumeRequest, a 
 	if len(ignored) > 0 {
 		n.gateway.log.Warn("mount options that do not apply to a ReadWriteMany claim are left out", "volume", g.volume, "options", ignored)
 	}
-	disableLocalIO()
 	return n.mountWhenServed(ctx, g, func() error {
 		return mountAs(ctx, sharespec.MachineName(share.Secret.Password, n.gateway.node), g.source(), staging, options)
 	})
-}
-
-// disableLocalIO makes this node use the network for a share that it serves itself. Since Linux 6.12 it may use the gateway's
-// file system directly, and its pods would then see that file system fail at a takeover. Other kernels lack the file.
-func disableLocalIO() {
-	loadFileSystem("nfs4")
-	_ = os.WriteFile("/sys/module/nfs/parameters/localio_enabled", []byte("N"), 0o644)
 }
 
 // loadFileSystem has the kernel run the host's modprobe, because ours may not be able to read the host's modules.
@@ -238,7 +231,7 @@ func (n *node) mountWhenServed(ctx context.Context, g shareGrant, mountOnce func
 			}
 		}
 		if !clock.Sleep(ctx, shareMountPause) {
-			return status.Errorf(codes.Unavailable, "the share of volume %s is not mounted yet: %s; see `blockrepl share show %[1]s`", g.volume, why)
+			return status.Errorf(codes.Unavailable, "the share of volume %s is not mounted yet: %s; see `%v`", g.volume, why, finding.Run("share show", g.volume))
 		}
 	}
 }

@@ -12,6 +12,9 @@ import (
 // Comes from: the signal that ends a node's driver. Does: keeps the driver running during an upgrade until its shares have
 // settled; package settle says why. Goes to: server.go, which then stops the driver.
 
+// driverSet names the chart's DaemonSet of the nodes' drivers.
+const driverSet = "blockrepl-csi-node"
+
 // awaitSettledShares returns when the driver may stop, after settle.WaitMax at the latest. It waits only in an upgrade,
 // because a node that shuts down may kill its driver within seconds, and must have released its shares by then.
 // A shutdown during an unfinished upgrade looks like that upgrade, so the driver waits then too.

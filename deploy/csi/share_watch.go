@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
@@ -175,5 +176,5 @@ func (n *node) checkGrowth(ctx context.Context, id string) (*csi.NodeExpandVolum
 
 // shareText describes a share that does not work as it should.
 func shareText(share *client.ShareStatus) string {
-	return fmt.Sprintf("the share of volume %s is %s: %s; see `blockrepl share show %[1]s`", share.Volume, share.State, share.Reason)
+	return fmt.Sprintf("the share of volume %s is %s: %s; see `%v`", share.Volume, share.State, share.Reason, finding.Run("share show", share.Volume))
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -16,7 +17,7 @@ import (
 // A snapshot that the driver takes never expires. If its content is lost, it stays listed as not ready until it is
 // deleted.
 
-func snapshotOf(v *client.ClusterVolume, b client.Bookmark) *csi.Snapshot {
+func snapshotOf(v *client.ClusterVolume, b client.Snapshot) *csi.Snapshot {
 	s := &csi.Snapshot{SnapshotId: snapshotID{v.UUID, b.Name, b.Seq}.String(), SourceVolumeId: v.UUID,
 		SizeBytes: b.SizeBytes, CreationTime: timestamppb.New(b.Time), ReadyToUse: !b.Lost}
 	if strings.HasPrefix(b.Name, groupPrefix) {
@@ -45,7 +46,7 @@ func (c *controller) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotRe
 	if err := c.checkFree(ctx, s, func(at *client.ClusterVolume, b string) bool { return b == name && at.UUID != v.UUID }); err != nil {
 		return nil, err
 	}
-	b, err := c.ensureSnapshot(ctx, v, client.BookmarkRequest{Name: name})
+	b, err := c.ensureSnapshot(ctx, v, client.SnapshotRequest{Name: name})
 	return &csi.CreateSnapshotResponse{Snapshot: snapshotOf(v, b)}, err
 }
 
@@ -83,35 +84,35 @@ func (c cluster) checkFree(ctx context.Context, s *clusterState, conflicts func(
 }
 
 // scan returns the snapshots of each volume, and the first error.
-func (c cluster) scan(ctx context.Context, volumes []client.ClusterVolume) ([][]client.Bookmark, error) {
-	lists := make([][]client.Bookmark, len(volumes))
+func (c cluster) scan(ctx context.Context, volumes []client.ClusterVolume) ([][]client.Snapshot, error) {
+	lists := make([][]client.Snapshot, len(volumes))
 	var all errgroup.Group
 	all.SetLimit(scanParallel)
 	for i := range volumes {
 		all.Go(func() error {
-			list, err := c.admin.ByID(volumes[i].UUID).Bookmarks(ctx, volumes[i].Name)
-			lists[i] = list.Bookmarks
-			return rpcError(err, codes.Unavailable)
+			list, err := c.admin.ByID(volumes[i].UUID).Snapshots(ctx, volumes[i].Name)
+			lists[i] = list.Snapshots
+			return rpcError(cmp.Or(err, list.CheckCurrent()), codes.Unavailable)
 		})
 	}
 	return lists, all.Wait()
 }
 
 // ensureSnapshot returns the snapshot that q names, and takes it first if the volume lacks it.
-func (c cluster) ensureSnapshot(ctx context.Context, v *client.ClusterVolume, q client.BookmarkRequest) (client.Bookmark, error) {
+func (c cluster) ensureSnapshot(ctx context.Context, v *client.ClusterVolume, q client.SnapshotRequest) (client.Snapshot, error) {
 	if b, ok, err := c.existing(ctx, v, q.Name); ok || err != nil {
 		return b, err
 	}
-	r, err := c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, q)
-	return r.Bookmark, rpcError(err, codes.Unavailable)
+	r, err := c.admin.ByID(v.UUID).Snapshot(ctx, v.Name, q)
+	return r.Snapshot, rpcError(err, codes.Unavailable)
 }
 
 // existing returns the volume's snapshot with that name. If there is none, it returns an error if the volume already
-// has snapshotsMax named snapshots, because the servers would soon drop the oldest.
-func (c cluster) existing(ctx context.Context, v *client.ClusterVolume, name string) (_ client.Bookmark, ok bool, _ error) {
-	list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
+// has snapshotsMax named snapshots.
+func (c cluster) existing(ctx context.Context, v *client.ClusterVolume, name string) (_ client.Snapshot, ok bool, _ error) {
+	list, err := c.admin.ByID(v.UUID).Snapshots(ctx, v.Name)
 	named := 0
-	for _, b := range list.Bookmarks {
+	for _, b := range list.Snapshots {
 		if b.Name == name {
 			return b, true, nil
 		}
@@ -120,9 +121,9 @@ func (c cluster) existing(ctx context.Context, v *client.ClusterVolume, name str
 		}
 	}
 	if named >= snapshotsMax {
-		return client.Bookmark{}, false, status.Errorf(codes.ResourceExhausted, "volume %s has %d snapshots; delete some", v.Name, named)
+		return client.Snapshot{}, false, status.Errorf(codes.ResourceExhausted, "volume %s has %d snapshots; delete some", v.Name, named)
 	}
-	return client.Bookmark{}, false, rpcError(err, codes.Unavailable)
+	return client.Snapshot{}, false, rpcError(err, codes.Unavailable)
 }
 
 func (c *controller) DeleteSnapshot(ctx context.Context, q *csi.DeleteSnapshotRequest) (*csi.DeleteSnapshotResponse, error) {
@@ -154,7 +155,7 @@ func (c *controller) deleteSnapshots(ctx context.Context, ids ...string) error {
 			if err := checkAdminHolds(v, b); err != nil {
 				return err
 			}
-			_, err = c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, client.BookmarkRequest{Name: b.Name, Remove: true})
+			_, err = c.admin.ByID(v.UUID).Snapshot(ctx, v.Name, client.SnapshotRequest{Name: b.Name, Remove: true, AsPlatform: true})
 			return rpcError(err, codes.Unavailable)
 		})
 	}

@@ -100,7 +100,7 @@ host_servers() {
 # door NODE: installs what our package does, and starts it.
 door() {
 	on "$1" "set -e; install /lab/blockrepl /usr/bin; cp /lab/blockrepl.service /etc/systemd/system; systemd-sysusers /lab/sysusers.conf
-		blockrepl setup --from - </lab/$1.setup; sed -i /^metrics_from/d /etc/blockrepl/blockrepl.toml; systemctl enable --now blockrepl" >>"$logs/setup.log"
+		blockrepl setup --from - </lab/$1.setup; sed -i '1i metrics_from = [\"0.0.0.0/0\"]' /etc/blockrepl/blockrepl.toml; systemctl enable --now blockrepl" >>"$logs/setup.log"
 }
 
 # stop_server SIGNAL WHERE: ends the server a, b or c, or that of a node, and keeps it down.

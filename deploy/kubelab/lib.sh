@@ -110,6 +110,7 @@ whole() { ask 'all(.servers[]; .answers) and all(.cluster_volumes[]?; .state == 
 install_chart() {
 	local values=image=$image,snapshots=true,groupSnapshots=true
 	[ "$servers" = chart ] || values+=,servers.enabled=false
+	values+=',servers.settings=metrics_from = ["0.0.0.0/0"]'
 	[ ! -e "$state/name" ] || values+=,servers.cluster=$(<"$state/name")
 	helm upgrade --install blockrepl-csi "$repo/deploy/csi/chart" --namespace kube-system --set "$values" "$@" &>"$logs/helm.log" ||
 		fail "helm: $(<"$logs/helm.log")"
@@ -177,7 +178,7 @@ away() {
 	local where
 	where=$(storers | tail -n 1)
 	await 120 is healthy of "$1" .state >&2
-	at "$where" promote "$(volume "$1")" >&2 && echo "$where"
+	at "$where" volume promote "$(volume "$1")" >&2 && echo "$where"
 }
 
 # A pod with run=$writer appends its uptime to /data/log, durably, and prints it then. It ends at the first error.

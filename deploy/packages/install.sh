@@ -21,6 +21,7 @@ for unit in blockrepl.service blockrepl.socket blockrepl-attach@.service blockre
 	put "deploy/systemd/$unit" "$units/$unit"
 	sed -i "s,^\(Exec[A-Za-z]*=[-+]*\)blockrepl ,\1$prefix/bin/blockrepl ," "$root$units/$unit" # this one, should there be others
 done
+put deploy/systemd/50-blockrepl.preset "$units-preset/50-blockrepl.preset"
 put deploy/systemd/sysusers.conf "$users/blockrepl.conf"
 put deploy/systemd/59-blockrepl-shares.rules "$rules/59-blockrepl-shares.rules"
 

@@ -17,7 +17,6 @@ use JSON::PP ();
 use List::Util qw(first max min sum0);
 use PVE::Storage::Plugin;
 use PVE::Tools ();
-use Time::HiRes ();
 
 use parent -norequire, 'PVE::Storage::Plugin';
 
@@ -37,9 +36,6 @@ use constant {
     PARTIAL => '.partial',
     EXIT_NO_ANSWER => 6,
 };
-
-# Only this spelling removes a held snapshot, as those of Proxmox are.
-use constant REMOVE_SNAPSHOT => qw(bookmark remove);
 
 # Older versions of Proxmox have no other way for a plugin to say that all nodes see the same disks.
 push @PVE::Storage::Plugin::SHARED_STORAGE, 'blockrepl';
@@ -210,21 +206,25 @@ sub disk {
         // die "blockrepl: no running server has volume " . volume(@_) . "; see: blockrepl status\n";
 }
 
-# The list also has the snapshots whose content is lost, or on servers that are down.
+# The list also has the snapshots whose content is lost, or on servers that are down. The command fails on a server
+# that is cut off.
 sub find_snapshot {
     my ($scfg, $volume, $snapshot) = @_;
     my $list = run($scfg, qw(snapshot list), $volume);
-    my $found = first { $_->{name} eq $snapshot } @{ $list->{bookmarks} // [] };
-    die "blockrepl: this server is cut off, and cannot know whether $volume has $snapshot; see: blockrepl status $volume\n"
-        if !$found && $list->{stale};
-    return $found;
+    return first { $_->{name} eq $snapshot } @{ $list->{bookmarks} // [] };
 }
 
 sub has_snapshot { return defined(find_snapshot(@_)) }
 
+sub has_snapshot_by_hand {
+    my ($scfg, $volume) = @_;
+    my $list = run($scfg, qw(snapshot list), $volume);
+    return defined(first { !$_->{automatic} && !$_->{schedule} } @{ $list->{bookmarks} // [] });
+}
+
 sub remove_snapshot {
     my ($scfg, $volume, $snapshot) = @_;
-    my ($status, undef, $error) = attempt($scfg, REMOVE_SNAPSHOT, $volume, $snapshot);
+    my ($status, undef, $error) = attempt($scfg, qw(snapshot remove --as-platform), "$volume\@$snapshot");
     die $error if $status && has_snapshot($scfg, $volume, $snapshot);
     return;
 }
@@ -291,8 +291,6 @@ sub status {
 
 # Disks
 
-# The path has no token, because a disk must always have the same path. A QEMU that opens a path never reconnects, so it
-# cannot return once another one has written.
 sub path {
     my ($class, $scfg, $volname, $storeid, $snap) = @_;
     my $path = 'nbd:unix:' . socket_path($scfg) . ':exportname=' . export_name($scfg, $storeid, $volname, $snap);
@@ -305,20 +303,10 @@ sub admit {
     return attempt($scfg, qw(volume admit), volume($scfg, $storeid, $volname), 'pve-' . owner($volname), @flags);
 }
 
-# Returns the highest token of a disk's VM, and whether its name is barred. Both are unknown if the volume has no master,
-# or has servers of 0.5.0.
-sub standing {
+# Returns false if the volume has no master.
+sub is_barred {
     my (undef, $report) = admit(@_, qw(--dry-run --timeout 5s));
-    return $report // {};
-}
-
-# Returns a token above those of the VM's earlier starts, even if another node's clock was ahead. The first write with it
-# shuts the earlier QEMU out, so the source of a live migration can write until the target runs.
-sub next_token {
-    my $highest = checked('token', standing(@_)->{token} // 0, '\d+');
-    my ($seconds, $microseconds) = Time::HiRes::gettimeofday();
-    my $now = $seconds * 1_000_000 + $microseconds;
-    return $now > $highest ? $now : $highest + 1;
+    return ($report // {})->{was_barred};
 }
 
 # QEMU reconnects for a day. With the UUID it never reaches another volume that has taken the name by then.
@@ -329,7 +317,6 @@ sub qemu_blockdev_options {
         if @uuids > 1;
     my $snap = $options->{'snapshot-name'};
     my $export = export_name($scfg, $storeid, $volname, $snap) . join('&id=', '&reconnects', @uuids);
-    $export .= '&token=' . next_token($scfg, $storeid, $volname) if !$snap;
     return {
         driver => 'nbd',
         server => { type => 'unix', path => socket_path($scfg) },
@@ -397,24 +384,25 @@ sub alloc_image {
 sub free_image {
     my ($class, $storeid, $scfg, $volname, $is_base) = @_;
     my $volume = volume($scfg, $storeid, $volname);
-    if (disk($scfg, $storeid, $volname)->{partial}) {
+    my $disk = disk($scfg, $storeid, $volname);
+    if ($disk->{partial}) {
         my $template = template_of($scfg, $storeid, $volname);
-        run($scfg, qw(volume remove --yes), $volume . PARTIAL);
+        run($scfg, qw(volume remove --yes --as-platform), $volume . PARTIAL);
         remove_snapshot($scfg, $template, clone_snapshot($volname)) if $template;
         return undef;
     }
     check_no_clones($scfg, $storeid, $volname);
-    run($scfg, qw(volume remove --yes), $volume);
-    purge($scfg, $volume) if is_scratch($volname);
+    my $has_only_scratch = is_scratch($volname) && eval { !has_snapshot_by_hand($scfg, $volume) };
+    run($scfg, qw(volume remove --yes --as-platform), $volume);
+    purge($scfg, $volume, $disk) if $has_only_scratch;
     return undef;
 }
 
 # Frees the space of scratch data at once, instead of keeping it restorable for seven days.
 sub purge {
-    my ($scfg, $volume) = @_;
-    for my $v (@{ run($scfg, qw(volume list --name), $volume)->{removed} // [] }) {
-        my ($name) = $v->{name} =~ /\A(\Q$volume\E~[0-9a-f]+)\z/ or next;
-        my ($status, undef, $error) = attempt($scfg, qw(volume remove --yes), $name);
+    my ($scfg, $volume, $disk) = @_;
+    for my $uuid (@{ $disk->{uuids} }) {
+        my ($status, undef, $error) = attempt($scfg, qw(volume remove --yes --accept-loss), "$volume~" . substr($uuid, 0, 8));
         warn $error if $status;
     }
     return;
@@ -424,7 +412,7 @@ sub activate_volume {
     my ($class, $storeid, $scfg, $volname, $snap) = @_;
     finish_clone($scfg, $storeid, $volname);
     check_snapshot($scfg, $storeid, $volname, $snap) if $snap;
-    if (!$snap && standing($scfg, $storeid, $volname)->{was_barred}) { # a QEMU that opens the path has no token
+    if (!$snap && is_barred($scfg, $storeid, $volname)) {
         my ($failed, undef, $error) = admit($scfg, $storeid, $volname);
         die $error if $failed;
     }
@@ -513,7 +501,7 @@ sub clone_image {
     my $name = checked('disk name', $class->find_free_diskname($storeid, $scfg, $vmid, 'raw'), $DISK);
     my ($template, $snapshot) = (volume($scfg, $storeid, $volname), clone_snapshot($name));
     while (my $stale = template_of($scfg, $storeid, $name)) { # left by a crash; it would name the wrong source
-        run($scfg, REMOVE_SNAPSHOT, $stale, $snapshot);
+        run($scfg, qw(snapshot remove), "$stale\@$snapshot");
     }
     run($scfg, qw(snapshot create), "$template\@$snapshot");
     my ($status, $error) = copy_clone($scfg, $storeid, $template, $name, $LOCKED_COPY_TIME);

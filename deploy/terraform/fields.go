@@ -29,7 +29,7 @@ const (
 type role int
 
 const (
-	optional role = iota // if the configuration leaves it out, the cluster decides
+	optional role = iota // if the configuration leaves it out, it has its default
 	required
 	identity // required, and another value replaces the resource
 	readOnly
@@ -51,7 +51,7 @@ func (f field) attribute() schema.Attribute {
 	case text:
 		return schema.StringAttribute{Required: must, Optional: may, Computed: f.isComputed()}
 	case number:
-		return schema.Int64Attribute{Required: must, Optional: may, Computed: f.isComputed()}
+		return schema.NumberAttribute{Required: must, Optional: may, Computed: f.isComputed()}
 	case boolean:
 		return schema.BoolAttribute{Required: must, Optional: may, Computed: f.isComputed()}
 	case set:
@@ -75,6 +75,8 @@ func (all fields) changes(state, plan object) object {
 			body[name] = plan[name]
 		case f.shape == secrets:
 			body[name] = empty[secrets]
+		case name == "copies" && plan["servers"] == nil: // the line was deleted
+			body[name] = whole(3)
 		}
 	}
 	return body

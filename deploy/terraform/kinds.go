@@ -15,6 +15,9 @@ type kind struct {
 	importID                []string // the fields in the id of an import, which are separated by slashes
 	byUUID                  bool     // the calls reach nothing in another cluster, so what they find is right even if all servers were replaced
 	get, put, patch, delete call
+	defaults                func(all fields, config, seen object) object
+	// obstacles lists the causes of the refusals that another change of the same plan may remove, as a larger quota does.
+	obstacles []client.Cause
 }
 
 type call func(context.Context, *client.Client, request) (object, error)
@@ -31,14 +34,9 @@ type names map[string]string
 // typed makes a call from a function that has the types of package client.
 func typed[Body, Answer any](renamed names, do func(context.Context, *client.Client, request, Body) (Answer, error)) call {
 	return func(ctx context.Context, c *client.Client, q request) (object, error) {
-		sent := object{}
-		for name, value := range q.body {
-			parent, key := place(sent, cmp.Or(renamed[name], name))
-			parent[key] = value
-		}
-		body, err := convert[Body](sent)
+		body, err := bodyOf[Body](renamed, q.body)
 		if err != nil {
-			return nil, &client.CommandError{Text: err.Error(), Code: client.CodeBadRequest, Cause: client.CauseInvalid}
+			return nil, err
 		}
 		result, err := do(ctx, c, q, body)
 		if err != nil {
@@ -54,6 +52,20 @@ func typed[Body, Answer any](renamed names, do func(context.Context, *client.Cli
 		}
 		return answer, nil
 	}
+}
+
+// bodyOf converts attributes into the body of a request.
+func bodyOf[Body any](renamed names, attributes object) (Body, error) {
+	sent := object{}
+	for name, value := range attributes {
+		parent, key := place(sent, cmp.Or(renamed[name], name))
+		parent[key] = value
+	}
+	body, err := convert[Body](sent)
+	if err != nil {
+		return body, invalid("%v", err)
+	}
+	return body, nil
 }
 
 // place returns the object and the key to which a path leads. It adds that object if o lacks it.
@@ -72,47 +84,54 @@ type none struct{}
 
 var volumeNames = names{"id": "uuid", "snapshots": "bookmarks"}
 
-// No field of a volume is an identity, so no change of the configuration replaces a volume. The uuid is the name in
-// the path, as in ofVolume.
+// No field of a volume is an identity, so no change of the configuration replaces a volume.
+var volumeFields = fields{
+	"id":                  {text, readOnly},
+	"name":                {text, required},
+	"size_bytes":          {number, required},
+	"copies":              {number, unread},
+	"servers":             {list, unread},
+	"witnesses":           {set, unread},
+	"async":               {set, unread},
+	"image":               {text, unread},
+	"from_volume_id":      {text, flag},
+	"from_snapshot":       {text, flag},
+	"shared":              {boolean, optional},
+	"on_degraded":         {text, optional},
+	"keep_bytes":          {number, optional},
+	"history_seconds":     {number, optional},
+	"snapshots":           {text, optional},
+	"scrub_every_seconds": {number, optional},
+	"follow":              {text, optional},
+	"iops":                {number, optional},
+	"bandwidth_bytes":     {number, optional},
+	"heal_after_seconds":  {number, optional},
+	"tags":                {set, optional},
+	"apart":               {text, optional},
+	"backup":              {boolean, optional},
+	"label":               {text, optional},
+	"accept_loss":         {boolean, flag},
+	"ignore_space":        {boolean, flag},
+}
+
+// The uuid of a volume is the name in the path, as in ofVolume.
 var volumes = kind{
-	name: "volume", importID: []string{"name"}, byUUID: true,
-	fields: fields{
-		"id":                  {text, readOnly},
-		"name":                {text, required},
-		"size_bytes":          {number, required},
-		"copies":              {number, unread},
-		"servers":             {list, unread},
-		"witnesses":           {set, unread},
-		"async":               {set, unread},
-		"image":               {text, unread},
-		"shared":              {boolean, optional},
-		"on_degraded":         {text, optional},
-		"keep_bytes":          {number, optional},
-		"history_seconds":     {number, optional},
-		"snapshots":           {text, optional},
-		"scrub_every_seconds": {number, optional},
-		"follow":              {text, optional},
-		"iops":                {number, optional},
-		"bandwidth_bytes":     {number, optional},
-		"heal_after_seconds":  {number, optional},
-		"tags":                {set, optional},
-		"apart":               {text, optional},
-		"backup":              {boolean, optional},
-		"label":               {text, optional},
-		"accept_loss":         {boolean, flag},
-		"ignore_space":        {boolean, flag},
-	},
+	name: "volume", importID: []string{"name"}, byUUID: true, defaults: volumeDefaults,
+	obstacles: []client.Cause{client.CauseExists, client.CauseOverQuota},
+	fields:    volumeFields,
 	get: typed(volumeNames, func(ctx context.Context, c *client.Client, q request, _ none) (client.VolumeResource, error) {
 		return c.ByID(q.at.text("id")).GetVolume(ctx, cmp.Or(q.at.text("id"), q.at.text("name")))
 	}),
 	put: typed(volumeNames, func(ctx context.Context, c *client.Client, q request, v client.VolumeResource) (client.VolumeResource, error) {
-		return c.PutVolume(ctx, v.Name, v, client.ChangeFlags{IgnoreSpace: q.flags.IgnoreSpace})
+		return awaitingName(ctx, q, func() (client.VolumeResource, error) { return createVolume(ctx, c, q, v) })
 	}),
 	patch: typed(volumeNames, func(ctx context.Context, c *client.Client, q request, v client.VolumeResource) (client.VolumeResource, error) {
-		return c.ByID(q.at.text("id")).PatchVolume(ctx, q.at.text("id"), v, q.flags)
+		return awaitingName(ctx, q, func() (client.VolumeResource, error) {
+			return c.ByID(q.at.text("id")).PatchVolume(ctx, q.at.text("id"), v, q.flags)
+		})
 	}),
 	delete: typed(nil, func(ctx context.Context, c *client.Client, q request, _ none) (client.RemoveReport, error) {
-		return c.ByID(q.at.text("id")).DeleteVolume(ctx, q.at.text("id"), q.flags)
+		return c.ByID(q.at.text("id")).DeleteVolume(ctx, q.at.text("id"), client.ChangeFlags{AcceptLoss: q.flags.AcceptLoss, DryRun: q.flags.DryRun})
 	}),
 }
 
@@ -128,7 +147,8 @@ func ofVolume[Body, Answer any](renamed names, do func(ctx context.Context, c *c
 var snapshotNames = names{"volume_id": "volume_uuid"}
 
 var snapshots = kind{
-	name: "snapshot", importID: []string{"volume", "name"}, byUUID: true,
+	name: "snapshot", importID: []string{"volume", "name"}, byUUID: true, defaults: snapshotDefaults,
+	obstacles: []client.Cause{client.CauseExists, client.CauseOverQuota},
 	fields: fields{
 		"volume_id":    {text, identity},
 		"name":         {text, identity},
@@ -138,6 +158,7 @@ var snapshots = kind{
 		"seq":          {number, readOnly},
 		"time":         {text, readOnly},
 		"size_bytes":   {number, readOnly},
+		"lost":         {boolean, readOnly},
 	},
 	get: ofVolume(snapshotNames, func(ctx context.Context, c *client.Client, volume string, q request, _ none) (client.SnapshotResource, error) {
 		return c.GetSnapshot(ctx, volume, q.at.text("name"))
@@ -154,35 +175,37 @@ var snapshots = kind{
 }
 
 var shares = kind{
-	name: "share", importID: []string{"volume"}, byUUID: true,
+	name: "share", importID: []string{"volume"}, byUUID: true, defaults: shareDefaults,
+	obstacles: []client.Cause{client.CauseExists, client.CauseInUse, client.CauseState},
 	fields: fields{
-		"volume_id":      {text, identity},
-		"kind":           {text, identity},
-		"address":        {text, identity},
-		"file_system":    {text, optional},
-		"block_size":     {number, optional},
-		"serial":         {text, optional},
-		"target":         {text, optional},
-		"allow":          {set, optional},
-		"root_squash":    {boolean, optional},
-		"rules":          {set, optional},
-		"look_up_groups": {boolean, optional},
-		"initiators":     {set, optional},
-		"secret":         {secrets, unread},
-		"lease_seconds":  {number, optional},
-		"volume":         {text, readOnly},
+		"volume_id":       {text, identity},
+		"kind":            {text, identity},
+		"address":         {text, identity},
+		"file_system":     {text, optional},
+		"block_size":      {number, optional},
+		"serial":          {text, optional},
+		"target":          {text, optional},
+		"allow":           {set, optional},
+		"root_squash":     {boolean, optional},
+		"rules":           {set, optional},
+		"look_up_groups":  {boolean, optional},
+		"initiators":      {set, optional},
+		"secret":          {secrets, unread},
+		"clients_stopped": {boolean, flag},
+		"lease_seconds":   {number, optional},
+		"volume":          {text, readOnly},
 	},
 	get: ofVolume(nil, func(ctx context.Context, c *client.Client, volume string, _ request, _ none) (client.ShareStatus, error) {
 		return c.GetShare(ctx, volume)
 	}),
-	put: ofVolume(nil, func(ctx context.Context, c *client.Client, volume string, _ request, s client.ShareSettings) (client.ShareReport, error) {
-		return c.PutShare(ctx, volume, s, client.ShareFlags{})
+	put: ofVolume(nil, func(ctx context.Context, c *client.Client, volume string, q request, s client.ShareSettings) (client.ShareReport, error) {
+		return c.PutShare(ctx, volume, s, client.ShareFlags{ClientsStopped: q.at["clients_stopped"] == true, DryRun: q.flags.DryRun})
 	}),
 	patch: ofVolume(nil, func(ctx context.Context, c *client.Client, volume string, q request, s client.ShareSettings) (client.ShareReport, error) {
 		return c.PatchShare(ctx, volume, s, client.ShareFlags{DryRun: q.flags.DryRun})
 	}),
-	delete: ofVolume(nil, func(ctx context.Context, c *client.Client, volume string, _ request, _ none) (client.ShareReport, error) {
-		return c.DeleteShare(ctx, volume, client.RemoveShareRequest{})
+	delete: ofVolume(nil, func(ctx context.Context, c *client.Client, volume string, q request, _ none) (client.ShareReport, error) {
+		return c.DeleteShare(ctx, volume, client.RemoveShareRequest{DryRun: q.flags.DryRun})
 	}),
 }
 
@@ -212,7 +235,8 @@ func withBounds(p client.Project, err error) (projectAnswer, error) {
 }
 
 var projects = kind{
-	name: "project", importID: []string{"name"},
+	name: "project", importID: []string{"name"}, defaults: projectDefaults,
+	obstacles: []client.Cause{client.CauseExists, client.CauseOverQuota, client.CauseInUse, client.CauseState},
 	fields: fields{
 		"id":                    {text, optional},
 		"name":                  {text, identity},
@@ -224,17 +248,18 @@ var projects = kind{
 		"quota_bandwidth_bytes": {number, optional},
 		"quota_retained_bytes":  {number, optional},
 		"quota_archived_bytes":  {number, optional},
+		"accept_loss":           {boolean, flag},
 	},
 	get: typed(projectNames, func(ctx context.Context, c *client.Client, q request, _ none) (projectAnswer, error) {
 		return withBounds(c.GetProject(ctx, q.at.text("name")))
 	}),
-	put: typed(projectNames, func(ctx context.Context, c *client.Client, _ request, p client.ProjectSpec) (projectAnswer, error) {
-		return withBounds(c.PutProject(ctx, p.Name, p, client.ProjectFlags{}))
+	put: typed(projectNames, func(ctx context.Context, c *client.Client, q request, p client.ProjectSpec) (projectAnswer, error) {
+		return withBounds(c.PutProject(ctx, p.Name, p, client.ProjectFlags{DryRun: q.flags.DryRun}))
 	}),
 	patch: typed(projectNames, func(ctx context.Context, c *client.Client, q request, p client.ProjectSpec) (projectAnswer, error) {
-		return withBounds(c.PatchProject(ctx, q.at.text("name"), p, client.ProjectFlags{DryRun: q.flags.DryRun}))
+		return withBounds(c.PatchProject(ctx, q.at.text("name"), p, client.ProjectFlags{DryRun: q.flags.DryRun, AcceptLoss: q.flags.AcceptLoss}))
 	}),
 	delete: typed(nil, func(ctx context.Context, c *client.Client, q request, _ none) (client.ProjectReport, error) {
-		return c.DeleteProject(ctx, q.at.text("name"), client.RemoveProjectRequest{})
+		return c.DeleteProject(ctx, q.at.text("name"), client.RemoveProjectRequest{DryRun: q.flags.DryRun})
 	}),
 }

@@ -18,6 +18,11 @@ func (o object) text(name string) string {
 	return s
 }
 
+func (o object) list(name string) []any {
+	all, _ := o[name].([]any)
+	return all
+}
+
 // objectOf converts a value of Terraform. Both null and unknown values become nil.
 func objectOf(v tftypes.Value) object {
 	o, _ := plain(v).(map[string]any)

@@ -21,7 +21,7 @@ type origin struct {
 const originKey = "origin"
 
 var getOrigin = typed(nil, func(ctx context.Context, c *client.Client, _ request, _ none) (origin, error) {
-	return client.Endpoint[none, origin]("GET /v1/identity").Via(c, nil)(ctx, "", none{})
+	return client.Endpoint[none, origin]("GET /v1/identity").Via(c)(ctx, "", none{})
 })
 
 // origin returns the origin of what the provider finds now.

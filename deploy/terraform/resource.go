@@ -3,12 +3,12 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/hashicorp/terraform-plugin-framework/attr"
 	"github.com/hashicorp/terraform-plugin-framework/diag"
 	"github.com/hashicorp/terraform-plugin-framework/path"
 	"github.com/hashicorp/terraform-plugin-framework/resource"
@@ -33,55 +33,27 @@ func (m *managed) Schema(_ context.Context, _ resource.SchemaRequest, resp *reso
 	}
 }
 
-// ModifyPlan keeps the values that the configuration leaves out, and has the servers check an update.
-func (m *managed) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest, resp *resource.ModifyPlanResponse) {
-	if req.State.Raw.IsNull() || req.Plan.Raw.IsNull() {
-		return
-	}
-	for name, f := range m.fields {
-		var have, want attr.Value
-		at := path.Root(name)
-		resp.Diagnostics.Append(req.State.GetAttribute(ctx, at, &have)...)
-		resp.Diagnostics.Append(req.Config.GetAttribute(ctx, at, &want)...)
-		switch {
-		case resp.Diagnostics.HasError():
-			return
-		case f.isComputed() && want.IsNull():
-			resp.Diagnostics.Append(resp.Plan.SetAttribute(ctx, at, have)...)
-		case f.role == identity && !want.Equal(have):
-			resp.RequiresReplace.Append(at)
-		}
-	}
-	q := m.change(objectOf(req.State.Raw), objectOf(resp.Plan.Raw))
-	if len(q.body) == 0 || len(resp.RequiresReplace) > 0 || !resp.Plan.Raw.IsFullyKnown() {
-		return
-	}
-	q.flags.DryRun = true
-	answer, err := m.cluster.ask(ctx, m.patch, q)
-	resp.Diagnostics.Append(m.warnings(answer)...)
-	if cause := client.CauseOf(err); cause == client.CauseInvalid || cause == client.CauseCannotShrink {
-		resp.Diagnostics.Append(m.failure("change", err))
-	} else if err != nil { // another change of the same plan may remove the obstacle, as a larger quota does
-		resp.Diagnostics.AddWarning("The change of the "+m.name+" may fail", err.Error())
-	}
-}
-
 // change returns the request that turns state into plan.
 func (m *managed) change(state, plan object) request {
 	return request{state, m.fields.changes(state, plan), client.ChangeFlags{AcceptLoss: plan["accept_loss"] == true, IgnoreSpace: plan["ignore_space"] == true}}
 }
 
+// creation returns the request that creates plan.
+func (m *managed) creation(plan object) request {
+	q := m.change(nil, plan)
+	q.at = plan
+	return q
+}
+
 // Create stores nothing after an error. Terraform would mark the resource as tainted, and the next apply would destroy it.
 func (m *managed) Create(ctx context.Context, req resource.CreateRequest, resp *resource.CreateResponse) {
 	plan := objectOf(req.Plan.Raw)
-	q := m.change(nil, plan)
-	q.at = plan
 	from, err := m.cluster.origin(ctx)
 	if err != nil {
 		resp.Diagnostics.Append(m.failure("create", err))
 		return
 	}
-	answer, err := m.cluster.ask(ctx, m.put, q)
+	answer, err := m.cluster.ask(ctx, m.put, m.creation(plan))
 	if err != nil {
 		if client.CauseOf(err) == client.CauseExists || !client.IsRefusal(err) {
 			err = fmt.Errorf("%w\n\nIf the %s exists and is yours, import it with the id %s", err, m.name, m.importForm())
@@ -104,6 +76,10 @@ func (m *managed) Read(ctx context.Context, req resource.ReadRequest, resp *reso
 	case err != nil:
 		resp.Diagnostics.Append(m.failure("read", err))
 	default:
+		if answer["lost"] == true {
+			resp.Diagnostics.AddWarning("The snapshot "+answer.text("name")+" of "+answer.text("volume")+" is lost",
+				"No server has its content. An apply replaces it by a snapshot of the volume's present content.")
+		}
 		state = m.fields.refreshed(state, lastSeen(ctx, req.Private), answer)
 		resp.Diagnostics.Append(m.save(ctx, &resp.State, resp.Private, state, answer)...)
 		resp.Diagnostics.Append(m.setPrivate(ctx, resp.Private, originKey, from)...)
@@ -126,7 +102,8 @@ func (m *managed) Update(ctx context.Context, req resource.UpdateRequest, resp *
 }
 
 func (m *managed) Delete(ctx context.Context, req resource.DeleteRequest, resp *resource.DeleteResponse) {
-	_, _, err := m.cluster.askAbout(ctx, req.Private, m.byUUID, m.delete, request{at: objectOf(req.State.Raw)})
+	state := objectOf(req.State.Raw)
+	_, _, err := m.cluster.askAbout(ctx, req.Private, m.byUUID, m.delete, m.change(state, state))
 	if err != nil && client.CauseOf(err) != client.CauseNotFound {
 		resp.Diagnostics.Append(m.failure("remove", err))
 	}
@@ -145,17 +122,44 @@ func (m *managed) ImportState(ctx context.Context, req resource.ImportStateReque
 
 func (m *managed) importForm() string { return strings.ToUpper(strings.Join(m.importID, "/")) }
 
-func (m *managed) failure(verb string, err error) diag.Diagnostic {
-	summary := "Cannot " + verb + " the " + m.name
+func (k *kind) failure(verb string, err error) diag.Diagnostic {
+	summary := "Cannot " + verb + " the " + k.name
 	if cause := client.CauseOf(err); cause != "" {
 		summary += " (" + string(cause) + ")"
 	}
-	return diag.NewErrorDiagnostic(summary, err.Error())
+	return diag.NewErrorDiagnostic(summary, explain(err))
+}
+
+// explain words an error without the advice that only the command line can follow.
+func explain(err error) string {
+	e, ok := errors.AsType[*client.CommandError](err)
+	if !ok || e.FlagAdvice == "" {
+		return err.Error()
+	}
+	text := strings.Replace(err.Error(), "; "+e.FlagAdvice, "", 1)
+	switch e.Needs {
+	case "--accept-loss":
+		text += "\n\nIf nobody needs that, set accept_loss = true. A destroy needs it in the state, so apply it first."
+	case "--ignore-space":
+		text += "\n\nTo continue all the same, set ignore_space = true."
+	}
+	return text
 }
 
 // warnings returns the warnings in an answer of the servers, which may be nil.
 func (m *managed) warnings(answer object) (list diag.Diagnostics) {
-	texts, _ := answer["warnings"].([]any)
+	texts := answer.list("warnings")
+	for _, report := range []string{"created", "resized", "set"} {
+		r, _ := answer[report].(map[string]any)
+		for _, key := range []string{"warning", "shortfall", "overpromised"} {
+			if text := object(r).text(key); text != "" {
+				texts = append(texts, text)
+			}
+		}
+		if loss := object(r).text("loss"); loss != "" {
+			texts = append(texts, "this deletes "+loss)
+		}
+	}
 	for _, warning := range texts {
 		list.AddWarning("The cluster warns about the "+m.name, fmt.Sprint(warning))
 	}

@@ -175,7 +175,7 @@ func (r *rig) startGateway() {
 
 // installProvider puts the test binary into a mirror, which is the only place where OpenTofu may look for providers.
 func (r *rig) installProvider() {
-	dir := filepath.Join(r.path("mirror"), source, "0.6.0", runtime.GOOS+"_"+runtime.GOARCH)
+	dir := filepath.Join(r.path("mirror"), source, "0.7.0", runtime.GOOS+"_"+runtime.GOARCH)
 	check(r.t, os.MkdirAll(dir, 0o700))
 	script := fmt.Appendf(nil, "#!/bin/sh\nexec '%s'\n", must(os.Executable())(r.t))
 	check(r.t, os.WriteFile(filepath.Join(dir, "terraform-provider-blockrepl"), script, 0o700))

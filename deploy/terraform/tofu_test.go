@@ -3,12 +3,16 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"os"
 	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/hashicorp/terraform-plugin-framework/resource"
+	"github.com/hashicorp/terraform-plugin-framework/tfsdk"
+	"github.com/hashicorp/terraform-plugin-go/tftypes"
 )
 
 func startApplied(t *testing.T) *rig {
@@ -38,7 +42,7 @@ func TestChangesKeepTheVolume(t *testing.T) {
 	r.fails("plan", "(cannot_shrink)")
 	r.fails("apply -auto-approve", "(cannot_shrink)")
 	r.edit("8 *", "80 *")
-	for _, line := range []string{"shared = true", "copies = 2", `servers = ["a"]`, "iops = -1", `follow = "nobody"`} {
+	for _, line := range []string{"shared = true", "copies = 8", `servers = ["a"]`, "iops = -1", `follow = "nobody"`} {
 		r.edit("iops = 2000", line)
 		r.fails("plan", "(invalid)")
 		r.edit(line, "iops = 2000")
@@ -72,7 +76,7 @@ func TestChangesKeepTheVolume(t *testing.T) {
 
 	t.Log("a loss of history needs consent, and another address replaces only the share")
 	r.edit("history_seconds = 3600", "history_seconds = 0")
-	r.fails("apply -auto-approve", "(needs_override)")
+	r.fails("plan", "(needs_override)", "the whole history", "accept_loss = true")
 	r.edit("history_seconds = 0", "history_seconds = 0\naccept_loss = true")
 	r.edit("192.0.2.200", "192.0.2.202")
 	r.apply("update volume.db", "replace share.db")
@@ -89,7 +93,7 @@ func TestDriftIsUndone(t *testing.T) {
 	must(r.admin.DeleteSnapshot(t.Context(), "shop-other", "first", client.ChangeFlags{}))(t)
 	r.apply("update project.shop", "update volume.db", "update share.db", "create snapshot.first")
 	v := r.volume("shop-db")
-	r.equal(id+" 2000 104857600 true", v.UUID, *v.IOPS, *v.BandwidthBytes, r.share("shop-db").Authenticated)
+	r.equal(id+" 2000 0 true", v.UUID, *v.IOPS, *v.BandwidthBytes, r.share("shop-db").Authenticated)
 
 	t.Log("a change between a plan and its apply is noticed afterwards")
 	r.edit(`"orders"`, `"carts"`)
@@ -108,9 +112,94 @@ func TestDriftIsUndone(t *testing.T) {
 	r.apply("create volume.files", "create share.files")
 
 	t.Log("other members are no drift")
-	r.blockrepl("volume set files on_degraded=suspend")
+	r.blockrepl("volume set files on_degraded=suspend") // the default for two members
 	r.blockrepl("volume member remove files b --yes")
 	r.apply()
+}
+
+func TestDeletedArgumentMeansTheDefault(t *testing.T) {
+	r := startRig(t)
+	const options = `backup = false
+		on_degraded = "continue"
+		keep_bytes = 1073741824
+		scrub_every_seconds = 0
+		follow = "copy"
+		heal_after_seconds = 0
+		iops = 100
+		tags = ["ssd"]
+		label = "x"`
+	volume := func(name, more string) string {
+		return fmt.Sprintf("resource \"blockrepl_volume\" %q {\nname = %[1]q\nsize_bytes = 1048576\n%s\n}\n", name, more)
+	}
+	r.write("main.tf", volume("changed", options)+volume("plain", "")+volume("placed", `servers = ["a", "b"]`)+volume("single", "copies = 1"))
+	r.apply("create volume.changed", "create volume.plain", "create volume.placed", "create volume.single")
+	r.edit(options, "")
+	r.edit("copies = 1", "")
+	r.apply("update volume.changed", "update volume.single")
+	r.equal("3", *r.volume("single").Copies)
+	got, want := r.volume("changed"), r.volume("plain")
+	got.Name, got.UUID, got.Servers = want.Name, want.UUID, want.Servers
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", must(convert[object](got))(t), must(convert[object](want))(t))
+	}
+}
+
+func TestVolumeComesFromASnapshotAndTakesAnOldName(t *testing.T) {
+	r := startRig(t)
+	r.blockrepl("volume create golden 2MiB --label template")
+	r.blockrepl("snapshot create golden@v1")
+	r.write("main.tf", `data "blockrepl_volume" "golden" { name = "golden" }
+		resource "blockrepl_volume" "db" {
+			name = "db"
+			size_bytes = 2 * data.blockrepl_volume.golden.size_bytes
+			from_volume_id = data.blockrepl_volume.golden.id
+			from_snapshot = "v1"
+			iops = 500
+		}`)
+	for wrong, says := range map[string]string{"0.5 *": "the snapshot has", "1.1 *": "must be a whole number"} {
+		r.edit("2 *", wrong)
+		r.fails("plan", says)
+		r.edit(wrong, "2 *")
+	}
+	r.edit("iops = 500", "iops = -1")
+	r.fails("plan", "iops")
+	r.edit("iops = -1", "iops = 500")
+	r.apply("create volume.db")
+	db := r.volume("db")
+	r.equal("4194304 500", *db.SizeBytes, *db.IOPS, *db.Label)
+
+	r.edit(`name = "db"`, `name = "db-old"`)
+	r.write("new.tf", "resource \"blockrepl_volume\" \"a\" {\nname = \"db\"\nsize_bytes = 1048576\n}")
+	r.apply("update volume.db", "create volume.a")
+	r.equal(db.UUID, r.volume("db-old").UUID)
+}
+
+func TestLostSnapshotIsReplaced(t *testing.T) {
+	m := &managed{kind: &snapshots}
+	var described resource.SchemaResponse
+	m.Schema(t.Context(), resource.SchemaRequest{}, &described)
+	valueOf := func(o object) tfsdk.State {
+		state := tfsdk.State{Schema: described.Schema, Raw: tftypes.NewValue(described.Schema.Type().TerraformType(t.Context()), nil)}
+		check(t, o.storeIn(&state))
+		return state
+	}
+	config := object{"volume_id": "1", "name": "first"}
+	state := valueOf(m.fields.refreshed(config, object{}, object{"lost": true}))
+	resp := resource.ModifyPlanResponse{Plan: tfsdk.Plan(state)}
+	m.ModifyPlan(t.Context(), resource.ModifyPlanRequest{Config: tfsdk.Config(valueOf(config)), State: state, Plan: resp.Plan}, &resp)
+	if len(resp.RequiresReplace) != 1 || resp.Plan.Raw.Equal(state.Raw) || resp.Diagnostics.HasError() {
+		t.Errorf("the plan replaces for %v: %v", resp.RequiresReplace, resp.Diagnostics)
+	}
+}
+
+func TestDeadHostIsPassedOver(t *testing.T) {
+	r := startRig(t)
+	t.Setenv("HOME", r.dir)
+	dead := must(net.Listen("tcp", "127.0.0.1:0"))(t)
+	dead.Close()
+	c := must(connect(t.Context(), object{"hosts": []any{dead.Addr().String(), r.host}, "certificates": "~/certs/admin-eve"}))(t)
+	defer c.Close()
+	r.equal(r.host, c.Addr())
 }
 
 func TestImportReplacesNothing(t *testing.T) {
@@ -185,7 +274,8 @@ func TestDestroyStopsAtHoldsAndClients(t *testing.T) {
 	r := startApplied(t)
 	r.edit("held = false", "held = true")
 	r.apply("update snapshot.first")
-	r.fails("destroy -auto-approve", "(held)")
+	r.fails("plan -destroy", "(held)")
+	must(r.admin.DeleteShare(t.Context(), "shop-db", client.RemoveShareRequest{}))(t)
 	must(r.admin.PatchSnapshot(t.Context(), "shop-db", "first", client.SnapshotResource{Held: new(false)}, client.ChangeFlags{}))(t)
 	must(r.admin.DeleteSnapshot(t.Context(), "shop-db", "first", client.ChangeFlags{}))(t)
 
@@ -254,7 +344,13 @@ func TestExampleOfTheManualIsValid(t *testing.T) {
 }
 
 func TestVolumeHasEveryFieldOfTheAPI(t *testing.T) {
-	known := map[string]bool{"state": true} // health is no part of a configuration
+	known := map[string]bool{
+		"state": true, // health is no part of a configuration
+		// Only the plugins send these, and no answer has them.
+		"chosen": true, "clone_of": true, "data_bytes": true, "origin": true, "claim": true,
+		// These report on one change.
+		"created": true, "resized": true, "set": true, "renamed": true,
+	}
 	for name := range volumes.fields {
 		known[cmp.Or(volumeNames[name], name)] = true
 	}

@@ -21,13 +21,22 @@ func IsZero(p []byte) bool {
 
 // Pack compresses data when that saves at least an eighth of it. It returns CodecNone and data itself when it
 // does not, and otherwise the stored bytes in a buffer of Alloc, which the caller owns.
-func Pack(data []byte) (Codec, []byte) { return pack(data, minSaving) }
+func Pack(data []byte) (Codec, []byte) { return PackUpTo(data, CodecS2) }
+
+// PackUpTo is like Pack, with the codec most or a weaker one.
+func PackUpTo(data []byte, most Codec) (Codec, []byte) { return pack(data, most, minSaving) }
 
 // saving is a threshold for compression: a payload is stored compressed only if that saves at least 1/saving of its
 // size.
 type saving int
 
-func pack(data []byte, least saving) (Codec, []byte) {
+func pack(data []byte, most Codec, least saving) (Codec, []byte) {
+	switch {
+	case most == CodecNone:
+		return CodecNone, data
+	case most == CodecZstd && len(data) >= zstdLeast: // without a guess, which knows only what s2 finds
+		return packWith(CodecZstd, encodeZstd, data, least)
+	}
 	switch guess(data, least) {
 	case sparse:
 		if stored := packSparse(data, least); stored != nil {
@@ -37,8 +46,12 @@ func pack(data []byte, least saving) (Codec, []byte) {
 	case dense:
 		return CodecNone, data
 	}
+	return packWith(CodecS2, s2.Encode, data, least) //lint:ignore SA1019 S2 is a stored format, which every release reads
+}
+
+func packWith(c Codec, encode func(scratch, data []byte) []byte, data []byte, least saving) (Codec, []byte) {
 	scratch := Alloc(len(data)) // the buffer's spare capacity holds s2's worst-case output
-	out := s2.Encode(scratch, data)
+	out := encode(scratch, data)
 	if len(out) > least.mostStored(len(data)) {
 		Free(scratch)
 		return CodecNone, data
@@ -48,7 +61,7 @@ func pack(data []byte, least saving) (Codec, []byte) {
 	stored := Alloc(len(out))
 	copy(stored, out)
 	Free(scratch)
-	return CodecS2, stored
+	return c, stored
 }
 
 // mostStored returns the largest compressed size of n bytes that is worth storing.
@@ -116,23 +129,7 @@ func Unpack(dst []byte, c Codec, stored []byte, length int) ([]byte, error) {
 		}
 		return dst[:n+length], nil
 	default: // CodecZstd, because checkPacked has rejected all other codecs
-		// Create a decoder for each call. Nothing writes zstd yet, and a cached decoder has channels that
-		// testing/synctest bubbles must not share.
-		d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1),
-			zstd.WithDecoderMaxMemory(MaxPayload), zstd.WithDecodeAllCapLimit(true))
-		if err != nil {
-			return dst, fmt.Errorf("open zstd decoder: %w", err)
-		}
-		defer d.Close()
-		dst = slices.Grow(dst, length)
-		out, err := d.DecodeAll(stored, dst[:n:n+length])
-		if err != nil {
-			return dst[:n], fmt.Errorf("%w: zstd payload of %d bytes: %w", ErrCorrupt, len(stored), err)
-		}
-		if len(out) != n+length {
-			return dst[:n], fmt.Errorf("%w: zstd payload of %d bytes gave %d, want %d", ErrCorrupt, len(stored), len(out)-n, length)
-		}
-		return out, nil
+		return decodeZstd(dst, stored, length)
 	}
 }
 

@@ -22,20 +22,28 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // NewWrite makes an unnumbered write of data at offset, 1 <= len(data) <= MaxPayload. It takes ownership of
 // data, which the caller must not use again. Incompressible data from Alloc is not copied. All-zero data becomes
 // a KindZero.
-func NewWrite(offset int64, data []byte) *Record { return newWrite(offset, data, minSaving) }
+func NewWrite(offset int64, data []byte) *Record { return newWrite(offset, data, CodecS2, minSaving) }
+
+// NewSmallestWrite is NewWrite for a payload that will wait for a slow network. It takes about three times as long, and
+// saves about a fifth more.
+func NewSmallestWrite(offset int64, data []byte) *Record {
+	return newWrite(offset, data, CodecZstd, minSaving)
+}
 
 // NewClonedWrite is NewWrite for a payload that the image can reflink, and so write only once, if it stays
 // uncompressed. It compresses only if that saves at least a quarter.
-func NewClonedWrite(offset int64, data []byte) *Record { return newWrite(offset, data, reflinkSaving) }
+func NewClonedWrite(offset int64, data []byte) *Record {
+	return newWrite(offset, data, CodecS2, reflinkSaving)
+}
 
-func newWrite(offset int64, data []byte, least saving) *Record {
+func newWrite(offset int64, data []byte, most Codec, least saving) *Record {
 	length := int64(len(data))
 	checkExtent(offset, length, MaxPayload)
 	if IsZero(data) {
 		Free(data)
 		return NewZero(offset, length)
 	}
-	codec, stored := pack(data, least)
+	codec, stored := pack(data, most, least)
 	r := unnumbered(Header{Kind: KindWrite, Codec: codec, Offset: offset, Length: length}, stored)
 	if codec != CodecNone {
 		r.plain = data

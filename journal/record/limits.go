@@ -25,6 +25,16 @@ const (
 	sampleSize = 4 << 10
 	samples    = 4
 
+	// zstdLeast is the shortest payload that gets zstd, in bytes. For shorter ones it costs more than it saves.
+	zstdLeast = 16 << 10
+	// zstdWindow is how far back zstd looks for a match, in bytes. An encoder takes about three times that much memory.
+	zstdWindow = 1 << 20
+	// s2Nanos and zstdNanos are about how many nanoseconds each codec needs for a byte. CodecFor counts at least
+	// waitBytesLeast, so that a momentary wait makes no small payload worth compressing.
+	s2Nanos        = 1.5
+	zstdNanos      = 4
+	waitBytesLeast = 128 << 10
+
 	// minSaving means that compression must save at least 1/minSaving of the payload. Less is not
 	// worth the decompression at each server.
 	minSaving saving = 8

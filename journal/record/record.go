@@ -254,7 +254,7 @@ type Codec uint8
 const (
 	CodecNone Codec = 0
 	CodecS2   Codec = 1
-	CodecZstd Codec = 2 // decoded, never written yet
+	CodecZstd Codec = 2
 )
 
 // String returns the codec's name.

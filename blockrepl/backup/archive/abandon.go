@@ -2,18 +2,15 @@ package archive
 
 import (
 	"context"
-	"fmt"
-	"math"
+	"errors"
 	"slices"
-	"sort"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: an uploader whose journal contradicts the archive. Does: finds the last record that the two share, and
-// lists the objects after it as abandoned. Goes to: the manifest, whose readers then ignore those objects.
+// Comes from: branch.go, which lists the branches that a volume has left. Does: finds the objects and states that lie on
+// those branches. Goes to: the readers, which ignore those objects, and the standbys.
 //
 // The epochs cannot exclude those objects, because servers that were put back in time continue in the same epoch as the
 // history that they have forgotten, or in a lower one. Nor can the objects be deleted, because they may be locked.
@@ -71,10 +68,12 @@ func (h *Manifest) Living(segments []LogSegment) []LogSegment {
 	return slices.DeleteFunc(slices.Clone(segments), func(p LogSegment) bool { return dead[p.To] })
 }
 
-// HasAbandoned reports whether the volume has abandoned a standby's state m. A store that has merely lost the record of
-// m is no evidence. HasAbandoned makes no request unless h lists an abandoned record that far on. livesBelow is
-// the verdict of a BelowWatch on m.
-func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, m writers.Moment, livesBelow bool) (bool, error) {
+// ErrUnplaced means that the archive cannot show on which branch a state lies.
+var ErrUnplaced = errors.New("the source has abandoned a branch that reached this state's number, and the archive lacks the records that would show whether this state lies on it")
+
+// HasAbandoned reports whether the volume has abandoned a standby's state m, or returns ErrUnplaced. It makes no request
+// unless h lists an abandoned record that far on.
+func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, m writers.Moment) (bool, error) {
 	at := PositionOf(m)
 	// The epoch of record 1 is exempt, because accepting an image alters that entry (epochs.Unlike).
 	begunAgain := func(e Epoch) bool {
@@ -109,10 +108,13 @@ func (a *Archive) HasAbandoned(ctx context.Context, h *Manifest, m writers.Momen
 			return leads, err
 		}
 	}
-	if livesBelow && len(h.Timelines) > 0 && h.End().Seq < at.Seq {
+	if h.Abandoned(at.Epoch, at.Seq) || h.hasAbandonedEpoch(at.EpochSum) {
 		return true, nil
 	}
-	return h.hasAbandonedEpoch(at.EpochSum) || h.wentBackOver(TimedPos{at.Pos, m.Time}), nil
+	if len(h.Timelines) > 0 && h.End().Seq < at.Seq { // the store may instead have lost the newest records
+		return false, ErrUnplaced
+	}
+	return false, nil
 }
 
 // hasAbandonedEpoch reports whether the volume has abandoned the whole epoch whose first record has this checksum. That
@@ -135,205 +137,20 @@ func (h *Manifest) abandonEpochs(own []Epoch, common record.Seq) {
 	}
 }
 
-// wentBackOver reports whether the times place a record, which may be pruned, in an abandoned history: it precedes an
-// abandoned record in number and time, and the volume has since written a lower number. Either sign alone could come
-// from a clock that was set back, and a store that has lost the newest records. It serves where the epochs show nothing,
-// and needs no living source, in contrast to a BelowWatch.
-func (h *Manifest) wentBackOver(at TimedPos) bool {
-	return len(h.Timelines) > 0 && h.End().Seq < at.Seq && h.End().Time > at.Time &&
-		slices.ContainsFunc(h.Abandonments, func(p TimedPos) bool { return at.Seq <= p.Seq && at.Time <= p.Time })
-}
-
-// has reports whether the journal still has the record at a position.
-func (u *Uploader) has(at record.Pos) bool {
-	own, err := u.Journal.TimedPos(at.Seq)
-	return err == nil && own.Pos == at
-}
-
-// disowns reports whether this server never had the record at a position: its journal has another one, or ends earlier.
-func (u *Uploader) disowns(at record.Pos) bool {
-	own, err := u.Journal.TimedPos(at.Seq)
-	return err == nil && own.Pos != at || err != nil && at.Seq > u.Journal.Committed()
-}
-
-// isForeign reports whether h ends with a record that is not in this server's history.
-func (u *Uploader) isForeign(h *Manifest) bool {
-	_, diverged := u.diverged(h)
-	return diverged || u.disowns(h.End().Pos)
-}
-
-// newer tracks a manifest from a newer master whose history diverges from the journal's, to notice when that master
-// stops uploading.
-type newer struct {
-	end   TimedPos  // the end of that manifest's records
-	since time.Time // when end was first observed
-}
-
-// hasStopped reports whether end was the same in all calls of the last newerFor.
-func (n *newer) hasStopped(end TimedPos) bool {
-	if n.end != end || n.since.IsZero() {
-		*n = newer{end, time.Now()}
-	}
-	return time.Since(n.since) >= newerFor
-}
-
-// ForgottenEnd returns the end of the archive as of the last Refresh, and reports whether the volume has forgotten that
-// record. That is so if the archive is ahead of the journal, has stopped growing, and its last master is in sync. Any
-// other master may be a successor that lives on, and is merely idle.
-func (u *Uploader) ForgottenEnd(isInSync func(record.ServerID) bool) (record.Pos, bool) {
-	h := u.manifest
-	if len(h.Timelines) == 0 || len(h.Epochs) == 0 || h.End().Seq <= u.Journal.Committed() {
-		return record.Pos{}, false
-	}
-	return h.End().Pos, u.newer.hasStopped(h.End()) && isInSync(h.Epochs[len(h.Epochs)-1].Epoch.Server)
-}
-
-// findFork is like diverged, but also compares checksums. A server that was put back in time together with its memory
-// begins no new epoch, so only the checksums show where it has left the archived history.
-func (u *Uploader) findFork(ctx context.Context, h *Manifest) (common record.Seq, diverged bool, err error) {
-	common, diverged = u.diverged(h)
-	if !u.isForeign(h) {
-		return common, false, nil
-	}
-	upto := min(common, u.Journal.Committed())
-	shared, err := u.lastShared(ctx, h, upto)
-	if shared < upto {
-		if err == nil {
-			u.fork.Store(&fork{common: shared, end: h.End().Pos, epoch: u.newestEpoch()})
-		}
-		return shared, true, err
-	}
-	return common, diverged, err
-}
-
-// fork is a result of findFork that the epochs do not show. The uploader remembers it, because the journal may be trimmed
-// during newerFor. The forgotten records would then pass for the volume's own, with a gap after them.
-type fork struct {
-	common record.Seq // the last number that the two histories share
-	end    record.Pos // of the archived history
-	epoch  Epoch      // the journal's newest epoch at that time
-}
-
-// knownFork returns the remembered fork, or nil. Another epoch voids it, because this server may have lost a split brain.
-func (u *Uploader) knownFork() *fork {
-	if f := u.fork.Load(); f != nil && f.epoch == u.newestEpoch() {
-		return f
-	}
-	return nil
-}
-
-func (u *Uploader) newestEpoch() Epoch {
-	if list := u.Journal.Epochs(); len(list) > 0 {
-		return list[len(list)-1]
-	}
-	return Epoch{}
-}
-
-// ForkedBefore reports whether the checksums have shown that the volume left the archived history before its record seq.
-func (u *Uploader) ForkedBefore(seq record.Seq) bool {
-	f := u.knownFork()
-	return f != nil && f.common < seq && seq <= f.end.Seq
-}
-
-// lastShared returns the highest number, at most upto, up to which the journal contradicts no record of h.
-func (u *Uploader) lastShared(ctx context.Context, h *Manifest, upto record.Seq) (record.Seq, error) {
-	segments, err := u.Archive.Segments(ctx, 0)
-	if err != nil {
-		return 0, err
-	}
-	differs := func(at record.Pos) bool {
-		if at.Seq == 0 || at.Seq > upto || !u.disowns(at) {
-			return false
-		}
-		upto = at.Seq - 1
-		return true
-	}
-	chains := NewChains(segments)
-	for _, l := range slices.Backward(h.Timelines) {
-		differs(l.To.Pos)
-		for _, p := range slices.Backward(chains.To(l.To.Pos, l.From.Seq)) {
-			if differs(p.From) || p.From.Seq > upto {
-				continue
-			}
-			recs, err := u.Archive.Records(ctx, p)
-			if IsDamage(ColdAsLost(err)) {
-				return upto, nil
-			}
-			sort.Search(len(recs), func(i int) bool { return recs[i].Seq > upto || differs(recs[i].Pos()) })
-			return upto, err
-		}
-		differs(l.From.Pos)
-	}
-	return upto, nil
-}
-
-func wentBack(common, end record.Seq) string {
-	return fmt.Sprintf("the volume went back to record number %d, and the archive had %d", common, end)
-}
-
-func (u *Uploader) veto() error {
-	if u.Veto == nil {
-		return nil
-	}
-	return u.Veto()
-}
-
-// goBack cuts the records after common out of h, and lists them as abandoned.
-func (u *Uploader) goBack(ctx context.Context, h *Manifest, common record.Seq) error {
-	for _, l := range h.Timelines {
-		if l.To.Seq > common && !u.has(l.To.Pos) {
-			h.Abandonments = h.Abandonments.with(l.To)
-		}
-	}
-	h.abandonEpochs(u.Journal.Epochs(), common)
-	if err := u.Archive.cut(ctx, h, common); err != nil {
-		return err
-	}
-	return u.listAbandoned(ctx, h, common)
-}
-
-// listAbandoned adds to h the chains of log segments after record common that this server never had, and their bases.
-func (u *Uploader) listAbandoned(ctx context.Context, h *Manifest, common record.Seq) error {
-	segments, err := u.Archive.Segments(ctx, common)
-	if err != nil {
-		return err
-	}
-	for _, tip := range tips(h.Living(segments), common, math.MaxUint64, nil) {
-		if u.disowns(tip.To) {
-			h.Abandonments = h.Abandonments.with(TimedPos{tip.To, tip.Time})
-		}
-	}
-	bases, err := u.Archive.Bases(ctx)
+// AbandonedEnds returns the last log segment of each abandoned branch. segments must ascend.
+func (h *Manifest) AbandonedEnds(segments []LogSegment) []LogSegment {
 	dead := h.deadEnds(segments)
-	for _, b := range bases {
-		if b.At.Seq > common && (dead[b.At] && !u.has(b.At) || u.disowns(b.At)) {
-			h.Abandonments = h.Abandonments.with(TimedPos{b.At, b.Time})
-		}
-	}
-	return err
+	return chainEnds(slices.DeleteFunc(slices.Clone(segments), func(p LogSegment) bool { return !dead[p.To] }))
 }
 
-// reviseAbandoned corrects the list of abandoned positions in h, when that list has changed or the uploader has met
-// more stray log segments. The other side of a split brain may have listed this server's records. And a server that was
-// put back in time with its memory may have continued the archive beside a longer chain, which readers would prefer.
-func (u *Uploader) reviseAbandoned(ctx context.Context, h *Manifest) error {
-	if !slices.Equal(h.Abandonments, u.revised) {
-		own := u.Journal.Epochs()
-		h.Abandonments = slices.DeleteFunc(slices.Clone(h.Abandonments), func(p TimedPos) bool {
-			return p.Seq <= u.Journal.Committed() && (u.has(p.Pos) || beginsEpoch(own, p.Sum))
-		})
-		u.revised = u.manifest.Abandonments
-		if len(h.Abandonments) < len(u.revised) { // check again, in case h is not stored
-			u.revised = nil
+// SplitOf returns the number of the record after which the ascending log segments that lead to end belong only to
+// abandoned branches. It returns false if no abandoned segment ends there.
+func (h *Manifest) SplitOf(segments []LogSegment, end record.Pos) (record.Seq, bool) {
+	dead := h.deadEnds(segments)
+	for _, p := range NewChains(segments).To(end, 0) {
+		if dead[p.To] {
+			return p.From.Seq, true
 		}
 	}
-	for stray := range u.abandoned {
-		if stray.Seq > h.End().Seq && !h.Abandonments.Has(stray) && u.disowns(stray) && !u.isForeign(h) && u.veto() == nil {
-			if err := u.listAbandoned(ctx, h, 0); err != nil {
-				return err
-			}
-			h.Abandonments = h.Abandonments.with(TimedPos{Pos: stray})
-		}
-	}
-	return nil
+	return 0, false
 }

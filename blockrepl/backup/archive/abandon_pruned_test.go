@@ -28,7 +28,7 @@ func live(w *modeltest.World, restarts, writes int) writers.Moment {
 func wantAbandoned(w *modeltest.World, want bool, states ...writers.Moment) {
 	w.T.Helper()
 	for _, m := range states {
-		if got, err := w.Up[0].Archive.HasAbandoned(w.T.Context(), w.Up[0].StoredManifest(), m, false); got != want || err != nil {
+		if got, err := w.Up[0].Archive.HasAbandoned(w.T.Context(), w.Up[0].StoredManifest(), m); got != want || err != nil {
 			w.T.Errorf("number %d is abandoned: got %t, %v; want %t", m.Seq, got, err, want)
 		}
 	}
@@ -64,9 +64,6 @@ func TestArchiveFollowsAServerThatWasPutBackBeforeItsOldestRecord(t *testing.T) 
 				if outside, err := a.EndsOutside(ctx, w); !outside {
 					t.Errorf("`backup wait` accepts the forgotten history, or %v", err)
 				}
-				if _, err := a.FindStray(ctx, w); !errors.Is(err, archive.ErrStrayEnd) {
-					t.Errorf("the proof: got %v, want ErrStrayEnd", err)
-				}
 				prevail(w)
 				if c.restarts == 0 { // no number has two checksums, so only a new epoch shows the fork
 					w.Lead()
@@ -75,27 +72,17 @@ func TestArchiveFollowsAServerThatWasPutBackBeforeItsOldestRecord(t *testing.T) 
 				w.NextBase(retention.Keep{Age: time.Nanosecond})
 				w.Newest()
 				w.Check()
-				wantAbandoned(w, true, pruned, end)
-				unlisted := live(w, 0, 2) // as if the store had lost these records
-				wantAbandoned(w, false, shared, kept, unlisted)
-				w.Clock = end.Time + 1
-				wantAbandoned(w, false, live(w, 0, 1))
-
-				w.Clock = shared.Time // the clock was put back with the server
-				live(w, 0, 1)
-				w.Send(0, false)
-				wantAbandoned(w, false, live(w, 0, 1))
+				wantAbandoned(w, true, end)
+				wantAbandoned(w, false, shared, kept)
 				if c.lostRestarts > 0 {
 					wantAbandoned(w, true, pruned)
 				}
-				pruned.EpochSum = 0 // as release 0.5.0 stores it
-				for m, want := range map[writers.Moment]bool{pruned: true, shared: false, kept: false} {
-					if got, err := a.HasAbandoned(ctx, w.Up[0].StoredManifest(), m, true); got != want || err != nil {
-						t.Errorf("with heartbeats below it, number %d is abandoned: got %t, %v", m.Seq, got, err)
+				// The store may have lost these records, and then the standby has their last copy.
+				for _, unlisted := range []writers.Moment{live(w, 0, 2), live(w, 1, 1)} {
+					if got, err := a.HasAbandoned(ctx, w.Up[0].StoredManifest(), unlisted); got || !errors.Is(err, archive.ErrUnplaced) {
+						t.Errorf("number %d is abandoned: got %t, %v; want ErrUnplaced", unlisted.Seq, got, err)
 					}
 				}
-				// The store has lost whole epochs, whose counters the forgotten history has used too.
-				wantAbandoned(w, false, shared, kept, live(w, 1, 1), live(w, 1, 1))
 			})
 		})
 	}
@@ -112,8 +99,8 @@ func TestOwnEpochIsNeverAbandoned(t *testing.T) {
 	unlisted := live(w, 0, 2)
 	h := u.Manifest()
 	h.Abandonments = archive.Abandonments{{Pos: first}, {Pos: record.Pos{Seq: unlisted.Seq + 9, Sum: 1}}}
-	if got, err := u.Archive.HasAbandoned(t.Context(), h, unlisted, false); got || err != nil {
-		t.Errorf("a state of the present epoch is abandoned, or %v", err)
+	if got, err := u.Archive.HasAbandoned(t.Context(), h, unlisted); got {
+		t.Errorf("a state of the present epoch is abandoned, with %v", err)
 	}
 	w.Send(0, false)
 	if got := u.StoredManifest().Abandonments; len(got) != 1 || got.Has(first) {

@@ -38,8 +38,8 @@ func prevail(w *modeltest.World) {
 	if end, _ := u.End(); u.Agrees() || end.Seq != 0 {
 		w.T.Fatalf("the uploader vouches for the abandoned history, up to number %d", end.Seq)
 	}
-	if _, err := u.Send(w.T.Context()); errors.Is(err, archive.ErrNewer) {
-		time.Sleep(archive.NewerFor)
+	if _, err := u.Send(w.T.Context()); err != nil {
+		time.Sleep(archive.QuietFor)
 	}
 	w.Send(0, false)
 }
@@ -79,20 +79,27 @@ type keepsVersions struct{ objstore.Store }
 func (keepsVersions) MayKeepVersions() bool { return true }
 
 func TestServerThatWasPutBackWithItsMemoryNoticesTheLongerChain(t *testing.T) {
-	w := modeltest.NewWorld(t, 5, nil, keepsVersions{storetest.NewMemoryStore()})
-	w.Busy = 0
-	w.Put(0, 1<<20)
-	w.NextBase(retention.Keep{})
-	saved := w.Commit
-	w.Scatter(20, 1<<20)
-	w.Send(1, false) // uploader 0 knows nothing of this
-	revert(w, saved)
-	w.Scatter(2, 1<<20)
-	if _, err := w.Up[0].Send(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	w.Send(0, false)
-	w.Newest()
+	synctest.Test(t, func(t *testing.T) {
+		w := modeltest.NewWorld(t, 5, nil, keepsVersions{storetest.NewMemoryStore()})
+		w.Busy = 0
+		w.Put(0, 1<<20)
+		w.NextBase(retention.Keep{})
+		saved := w.Commit
+		w.Scatter(20, 1<<20)
+		w.Send(1, false) // uploader 0 knows nothing of this
+		longer := w.Last()
+		revert(w, saved)
+		w.Scatter(2, 1<<20)
+		if _, err := w.Up[0].Send(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		w.Send(0, false)
+		wantFork(w, w.Last(), longer)
+		time.Sleep(archive.QuietFor)
+		w.Send(0, false)
+		wantFork(w)
+		w.Newest()
+	})
 }
 
 // A server of 0.5.0 has cut the archive, and listed nothing as abandoned.
@@ -148,10 +155,10 @@ func TestDeposedMasterNeverAbandonsItsSuccessorsRecords(t *testing.T) {
 		revert(w, deposed)
 		w.Add(record.NewZero(0, archive.BlockBytes)) // never committed
 		for range 2 {
-			if _, err := w.Up[0].Send(t.Context()); !errors.Is(err, archive.ErrNewer) {
-				t.Fatalf("got %v, want ErrNewer", err)
+			if _, err := w.Up[0].Send(t.Context()); !errors.Is(err, archive.ErrNoMaster) {
+				t.Fatalf("got %v, want ErrNoMaster", err)
 			}
-			time.Sleep(archive.NewerFor)
+			time.Sleep(archive.QuietFor)
 		}
 	})
 }
@@ -165,7 +172,7 @@ func TestFormatOfAbandonedPositions(t *testing.T) {
 	}
 }
 
-func TestLaterRecordsAreForgottenOnlyIfTheyStopAndTheirMasterIsInSync(t *testing.T) {
+func TestLaterRecordsAreForgottenOnlyIfTheirMasterIsInSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
 		want := func(when string, inSync, want bool) {
@@ -178,11 +185,7 @@ func TestLaterRecordsAreForgottenOnlyIfTheyStopAndTheirMasterIsInSync(t *testing
 		w.Scatter(5, 1<<20)
 		w.Send(0, false)
 		want("with all records", true, false)
-		time.Sleep(archive.NewerFor)
-		want("with all records, and idle", true, false)
 		revert(w, saved)
-		want("while the archive may grow", true, false)
-		time.Sleep(archive.NewerFor)
 		want("beside a possible successor", false, false)
 		want("with the last master in sync", true, true)
 	})
@@ -198,15 +201,15 @@ func TestForkOutlastsTheTrimmingOfTheJournal(t *testing.T) {
 		forgotten := w.Last()
 		revert(w, saved)
 		w.Scatter(20, 1<<20)
-		if _, err := u.Send(t.Context()); !errors.Is(err, archive.ErrNewer) {
-			t.Fatalf("got %v, want ErrNewer", err)
+		if _, err := u.Send(t.Context()); !isFork(err) {
+			t.Fatalf("got %v, want a fork", err)
 		}
 		w.First = w.Commit
-		if u.ForkedBefore(saved) || !u.ForkedBefore(saved+1) {
+		if u.Disowned().Has(saved) || !u.Disowned().Has(saved+1) {
 			t.Errorf("the uploader does not place the fork after number %d", saved)
 		}
 		prevail(w)
-		if !u.StoredManifest().Abandonments.Has(forgotten) || u.ForkedBefore(forgotten.Seq) {
+		if !u.StoredManifest().Abandonments.Has(forgotten) || u.Disowned().Has(forgotten.Seq) {
 			t.Error("the forgotten records are not abandoned, or the fork has outlived them")
 		}
 		w.NextBase(retention.Keep{})

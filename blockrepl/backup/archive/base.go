@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -26,8 +25,6 @@ const (
 	// of the volume, and the second lists layers of changed blocks.
 	baseVersion    = 1
 	layeredVersion = 2
-	// EntryBytes is the stored size of one entry in a list of chunks.
-	EntryBytes = 8 + len(Sum{})
 )
 
 // Base is a full backup: the whole content of a volume. It needs no other base, but shares objects with other bases.
@@ -51,14 +48,6 @@ type Base struct {
 	Chunks []Chunk `json:"-"`
 }
 
-// Chunk is an entry of a base. Entries are sorted by index, and all-zero chunks have none.
-type Chunk struct {
-	index int64 // offset divided by ChunkBytes
-	Sum   Sum   // of the content; it names the chunk's object
-}
-
-func compareChunks(a, b Chunk) int { return cmp.Compare(a.index, b.index) }
-
 // Bytes returns an upper bound of the data in b.
 func (b *Base) Bytes() int64 {
 	bytes := int64(0)
@@ -68,19 +57,34 @@ func (b *Base) Bytes() int64 {
 	return bytes + int64(len(b.Chunks))*ChunkBytes
 }
 
+// Contents returns bytes that identify the content of b, and end with the sum of one of its objects. They are empty if b
+// has no data. The name alone does not identify a base, because a base may be replaced.
+func (b *Base) Contents() []byte {
+	contents := appendChunks(nil, b.Chunks)
+	for _, l := range b.Layers {
+		contents = append(contents, l.Directory[:]...)
+	}
+	return contents
+}
+
+// BasePath returns the name of the base's object.
+func (a *Archive) BasePath(n BaseName) string {
+	return objstore.Join(a.Dir(objstore.BasesDir), n.ObjectName())
+}
+
 // ChunkName returns the name of the chunk with this sum.
 func (a *Archive) ChunkName(s Sum) string {
 	return objstore.Join(a.Dir(objstore.ChunksDir), s.String())
 }
 
-// putChunk stores a chunk. If again is set, it replaces a damaged object of the same name. It calls sealed once p is
+// PutChunk stores a chunk. If again is set, it replaces a damaged object of the same name. It calls sealed once p is
 // encoded, before the upload. The upload is not paced, because it has a connection of its own and mostly waits.
-func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, sealed func()) error {
+func (a *Archive) PutChunk(ctx context.Context, sum Sum, p []byte, again bool, sealed func()) error {
 	name := a.ChunkName(sum)
 	codec := record.CodecNone
 	stored := p
 	if len(p) <= ChunkBytes { // only a layer's list of objects can be longer, and it is not compressed
-		codec, stored = record.Pack(p)
+		codec, stored = record.PackUpTo(p, record.CodecZstd) // the strongest, because a store bills its bytes
 	}
 	object := a.Key.seal(kindChunk, name, codec, stored, len(p))
 	if codec != record.CodecNone {
@@ -132,13 +136,13 @@ func (a *Archive) chunkHashedOnce(ctx context.Context, sum Sum) ([]byte, error) 
 
 // PutBase publishes b. Its chunks and the records up to b.At must already be stored.
 func (a *Archive) PutBase(ctx context.Context, b *Base) error {
-	list := AppendChunks(make([]byte, 0, len(b.Chunks)*EntryBytes), b.Chunks)
+	list := appendChunks(make([]byte, 0, len(b.Chunks)*EntryBytes), b.Chunks)
 	version := byte(frameVersion)
 	if b.Version == layeredVersion {
 		version = layeredFrame
 	}
 	// Overwrite a base of the same name. It is equivalent to b, but may be the damaged one that b replaces.
-	return a.putList(ctx, version, kindBase, objstore.Join(a.Dir(objstore.BasesDir), b.ObjectName()), b, list)
+	return a.putList(ctx, version, kindBase, a.BasePath(b.BaseName), b, list)
 }
 
 // putList stores a base or a finished range: a u32 length, a JSON header of that length, and a list.
@@ -165,7 +169,7 @@ func (a *Archive) Bases(ctx context.Context) ([]BaseName, error) {
 // Base reads and checks the base (full backup) with name n.
 func (a *Archive) Base(ctx context.Context, n BaseName) (*Base, error) {
 	b := &Base{BaseName: n}
-	name := objstore.Join(a.Dir(objstore.BasesDir), n.ObjectName())
+	name := a.BasePath(n)
 	list, err := a.readList(ctx, kindBase, name, b)
 	if err != nil {
 		return nil, err
@@ -207,16 +211,7 @@ func (b *Base) decodeList(list []byte) error {
 			return fmt.Errorf("a layer of %d bytes, which costs %d", l.Data, l.Cost)
 		}
 	}
-	next := uint64(0)
-	for b.Chunks = slices.Grow(b.Chunks, len(list)/EntryBytes); len(list) > 0; list = list[EntryBytes:] {
-		index := binary.LittleEndian.Uint64(list)
-		if index < next || index > uint64(b.Size-1)/ChunkBytes {
-			return fmt.Errorf("chunk %d of a volume of %d bytes", index, b.Size)
-		}
-		next = index + 1
-		b.Chunks = append(b.Chunks, Chunk{int64(index), Sum(list[8:EntryBytes])})
-	}
-	return nil
+	return b.decodeChunks(list)
 }
 
 // ListParsed lists the objects of a directory, in ascending order of their names. It skips those that parse rejects.
@@ -236,8 +231,8 @@ const dataPerIndexByte = 64
 // ReadBytes bounds the download of a base. That can exceed the volume's size, because a pack is read whole even if later
 // layers cover most of it.
 func (b *Base) ReadBytes() int64 {
-	bytes := int64(len(b.Chunks)) * ChunkBytes
-	for _, l := range b.Layers {
+	bytes := int64(0)
+	for _, l := range b.allLayers() {
 		bytes += l.Data
 	}
 	bytes += bytes / dataPerIndexByte

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"slices"
 	"sort"
 	"sync"
 
@@ -50,15 +49,7 @@ type (
 
 // OpenBase returns a reader of b. It does not contact the store.
 func (a *Archive) OpenBase(b *Base) *BaseReader {
-	r := &BaseReader{Archive: a, Size: b.Size, Layers: b.Layers}
-	for chunks := range slices.Chunk(b.Chunks, pagePacks) {
-		x := record.Extent{Lo: chunks[0].index * ChunkBytes, Hi: ChunkExtent(chunks[len(chunks)-1].index, b.Size).Hi}
-		r.listed = append(r.listed, PageRef{Extent: x, chunks: chunks})
-	}
-	if r.listed != nil {
-		r.Layers = []Layer{{Number: b.From.Seq}}
-	}
-	return r
+	return &BaseReader{Archive: a, Size: b.Size, Layers: b.allLayers(), listed: b.chunkPages()}
 }
 
 // Piece is an extent of the volume whose content comes from a single layer of a base.

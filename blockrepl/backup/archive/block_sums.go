@@ -145,16 +145,7 @@ func (a *Archive) sumsName(ref PageRef) string {
 	if ref.chunks == nil {
 		return ref.sum.String()
 	}
-	return ref.chunks[0].Sum.String() + "-" + a.Key.Sum(AppendChunks(nil, ref.chunks)).String()
-}
-
-// AppendChunks appends the stored form of a list of chunks to b.
-func AppendChunks(b []byte, chunks []Chunk) []byte {
-	for _, c := range chunks {
-		b = binary.LittleEndian.AppendUint64(b, uint64(c.index))
-		b = append(b, c.Sum[:]...)
-	}
-	return b
+	return ref.chunks[0].Sum.String() + "-" + a.Key.Sum(appendChunks(nil, ref.chunks)).String()
 }
 
 // StoredSums returns the stored checksums of a page, or nil.

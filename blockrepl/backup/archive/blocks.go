@@ -93,29 +93,6 @@ func (s *BlockSet) Extents() iter.Seq[record.Extent] {
 	}
 }
 
-// BlockRuns splits p, which lies at off, into runs of blocks, and yields each with whether it is all zeroes.
-func BlockRuns(p []byte, off int64) iter.Seq2[record.Extent, bool] {
-	return func(yield func(record.Extent, bool) bool) {
-		x := record.Extent{Lo: off, Hi: off}
-		wasZero := false
-		for end := off + int64(len(p)); x.Hi < end; {
-			next := min(end, (x.Hi/BlockBytes+1)*BlockBytes)
-			zero := record.IsZero(p[x.Hi-off : next-off])
-			if zero != wasZero && x.Len() > 0 {
-				if !yield(x, wasZero) {
-					return
-				}
-				x.Lo = x.Hi
-			}
-			x.Hi = next
-			wasZero = zero
-		}
-		if x.Len() > 0 {
-			yield(x, wasZero)
-		}
-	}
-}
-
 // ChunkExtent returns the bytes of the chunk with this index, in a volume of size bytes.
 func ChunkExtent(index, size int64) record.Extent {
 	return record.Extent{Lo: index * ChunkBytes, Hi: min((index+1)*ChunkBytes, size)}

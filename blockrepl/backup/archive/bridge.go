@@ -2,6 +2,7 @@ package archive
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -47,27 +48,36 @@ func (u *Uploader) bridge(ctx context.Context, h *Manifest) error {
 
 // backfill uploads the records between timelines i-1 and i if any server still has them.
 func (u *Uploader) backfill(ctx context.Context, h *Manifest, i int) error {
-	end := h.Timelines[i-1].To
 	at := h.Timelines[i].From.Pos
-	for end.Seq < at.Seq {
-		recs, err := u.Journal.Records(end.Seq+1, at.Seq, SegmentBytes)
-		if err != nil {
-			recs, err = u.Journal.Borrow(ctx, end.Seq+1, at.Seq, SegmentBytes)
-		}
-		if err != nil || recs[0].Seq != end.Seq+1 || recs[0].Prev != end.Sum {
-			return nil // no server can supply the records, so the gap stays
-		}
-		segment, err := u.Archive.PutRecords(ctx, end.Pos, recs)
-		if err != nil {
-			return err
-		}
-		end = TimedPos{segment.To, segment.Time}
+	end, err := u.putRange(ctx, h.Timelines[i-1].To, at.Seq)
+	if errors.Is(err, ErrTrimmed) { // the gap stays
+		return nil
 	}
 	if end.Pos == at {
 		h.Timelines[i-1].To = h.Timelines[i].To
 		h.Timelines = slices.Delete(h.Timelines, i, i+1)
 	}
-	return nil
+	return err
+}
+
+// putRange stores the records after end up to the number to, and returns the last one that it has reached. The error is
+// ErrTrimmed if no server supplies the next record.
+func (u *Uploader) putRange(ctx context.Context, end TimedPos, to record.Seq) (TimedPos, error) {
+	for end.Seq < to {
+		recs, err := u.Journal.Records(end.Seq+1, to, SegmentBytes)
+		if err != nil {
+			recs, err = u.Journal.Borrow(ctx, end.Seq+1, to, SegmentBytes)
+		}
+		if err != nil || recs[0].Seq != end.Seq+1 || recs[0].Prev != end.Sum {
+			return end, ErrTrimmed
+		}
+		segment, err := u.Archive.PutRecords(ctx, end.Pos, recs)
+		if err != nil {
+			return end, err
+		}
+		end = TimedPos{segment.To, segment.Time}
+	}
+	return end, nil
 }
 
 // endAt stores a log segment that ends exactly at the position at, by copying the start of a stored segment that spans

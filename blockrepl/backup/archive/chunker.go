@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -32,9 +33,6 @@ type Range struct {
 type CopyOptions struct {
 	// Progress receives the number of bytes done so far.
 	Progress func(off int64)
-	// Version1 asks for a base that servers of 0.4.0 can read, which stores each changed chunk whole. After a base
-	// with layers, that takes a read of the whole volume.
-	Version1 bool
 	// Mending names the ranges that the base must not inherit.
 	Mending *Mending
 
@@ -56,8 +54,7 @@ type chunker struct {
 	up    *uploads
 	plan  copyPlan
 	index layerWriter
-	list  []Chunk // the uploaded chunks; replaces index for a base of version 1
-	data  int64   // bytes of the blocks in the new layer that are not zero
+	data  int64 // bytes of the blocks in the new layer that are not zero
 
 	done       int64     // everything before this offset is in a pack or in batch
 	batch      []PackRun // the extents of the next pack, which are not read yet
@@ -82,10 +79,6 @@ func (k *chunker) run(ctx context.Context) (_ *Base, err error) {
 	if k.plan, err = k.makePlan(ctx); err != nil {
 		return nil, err
 	}
-	if !k.plan.isResumable() {
-		k.o.save = nil
-		k.o.partial = nil
-	}
 	if err := k.resume(ctx); err != nil {
 		return nil, err
 	}
@@ -101,11 +94,6 @@ func (k *chunker) run(ctx context.Context) (_ *Base, err error) {
 	}
 	if err := k.flush(ctx); err != nil {
 		return nil, err
-	}
-	if k.plan.version1 {
-		chunks := slices.Concat(k.plan.chunks, k.list)
-		slices.SortFunc(chunks, compareChunks)
-		return &Base{Version: baseVersion, Size: k.size, Chunks: chunks}, k.up.Wait()
 	}
 	layers, err := k.index.finish(ctx, k.plan.below, Layer{Number: k.o.number, Data: k.data, Cost: k.data})
 	if err != nil {
@@ -167,7 +155,7 @@ func (k *chunker) copyInChunk(ctx context.Context, x record.Extent, data []recor
 		bytes += d.Len()
 	}
 	var err error
-	if k.plan.version1 || x.Lo <= whole.Lo && whole.Hi <= x.Hi && 2*bytes >= whole.Len() {
+	if x.Lo <= whole.Lo && whole.Hi <= x.Hi && 2*bytes >= whole.Len() {
 		err = k.copyWhole(ctx, whole, data)
 	} else {
 		err = k.copyBlocks(ctx, data)
@@ -202,7 +190,7 @@ func (k *chunker) copyWhole(ctx context.Context, whole record.Extent, data []rec
 		return err
 	}
 	bytes := int64(0)
-	for x, zero := range BlockRuns(buf, whole.Lo) {
+	for x, zero := range blockrun.Zeroes(buf, whole.Lo) {
 		if !zero {
 			bytes += x.Len()
 		}
@@ -287,7 +275,7 @@ func (k *chunker) flush(ctx context.Context) error {
 		}
 		content := ranges[0].Into
 		ranges = ranges[1:]
-		for x, zero := range BlockRuns(content, r.Lo) {
+		for x, zero := range blockrun.Zeroes(content, r.Lo) {
 			if !zero {
 				p.Bytes += int64(copy(buf[p.Bytes:], content[x.Lo-r.Lo:x.Hi-r.Lo]))
 			}
@@ -332,10 +320,8 @@ func (k *chunker) read(ctx context.Context, buf []byte, ranges []Range) (sealed 
 
 // sumPack notes the checksums of the blocks in the next pack, before its upload frees content.
 func (k *chunker) sumPack(runs []PackRun, content []byte) {
-	if !k.plan.version1 {
-		k.index.sums = k.index.sums.withPack(runs, content)
-		k.index.summed += len(runs)
-	}
+	k.index.sums = k.index.sums.withPack(runs, content)
+	k.index.summed += len(runs)
 }
 
 // add appends pack p to the index of the new base. data is the number of bytes in p's blocks that are not zero.
@@ -344,10 +330,6 @@ func (k *chunker) add(ctx context.Context, p *Pack, data int64) error {
 	if k.o.save != nil {
 		k.unsaved.packs = appendPack(k.unsaved.packs, p)
 		k.unsaved.Data += data
-	}
-	if k.plan.version1 {
-		k.list = append(k.list, Chunk{p.extent().Lo / ChunkBytes, p.Sum})
-		return nil
 	}
 	return k.index.add(ctx, p)
 }
@@ -367,7 +349,6 @@ func (k *chunker) save(ctx context.Context) error {
 	s.end = (k.done + BlockBytes - 1) / BlockBytes
 	s.Size = k.size
 	s.Below = k.plan.below
-	s.Version1 = k.plan.version1
 	if err := k.o.save(ctx, &s); err != nil {
 		return err
 	}
@@ -383,11 +364,7 @@ func (k *chunker) resume(ctx context.Context) error {
 		return nil
 	}
 	for _, s := range k.o.partial.finishedRanges {
-		if s.first != k.unsaved.first || s.Version1 != k.plan.version1 || !slices.EqualFunc(s.Below, k.plan.below, SameContent) {
-			continue
-		}
-		// The volume has grown since, so the range's last chunk may be too short.
-		if s.Version1 && s.Size != k.size && s.end*BlockBytes >= s.Size {
+		if s.first != k.unsaved.first || s.Version1 || !slices.EqualFunc(s.Below, k.plan.below, SameContent) {
 			continue
 		}
 		packs, err := decodePacks(s.packs)

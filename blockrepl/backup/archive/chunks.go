@@ -2,10 +2,10 @@ package archive
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -15,69 +15,94 @@ import (
 // Comes from: the listing of the chunks directory, which also holds packs and the indexes of layers. Does: says whether
 // the store has all objects of a base, and marks damaged ones. Goes to: plans, audits and new bases.
 
-// StoredChunks is the set of chunks in a store.
+// StoredChunks is a listing of the chunks in a store.
 type StoredChunks struct {
-	sums []Sum // ascending
-	bad  []Sum // present but damaged; ascending
-	cold []Sum // present, but only readable if somebody has thawed them; ascending
-
-	layers map[Sum]error // the results of missingOf by layer.Objects, because bases share most of their layers
+	list   []StoredChunk // ascending
+	layers map[Sum]error // the results of missingOf by Layer.Objects, because bases share most of their layers
 }
+
+// StoredChunk is what a listing says about a chunk.
+type StoredChunk struct {
+	Sum   Sum
+	Time  int64 // when the store received the chunk, in Unix nanoseconds
+	Bytes int64
+
+	listed  bool // otherwise the store has at most a marker of its damage
+	damaged bool
+	cold    bool // the chunk is only readable if somebody has thawed it
+}
+
+// IsListed reports whether the store has an object for the chunk, even an unusable one.
+func (c StoredChunk) IsListed() bool { return c.listed }
 
 // chunkMin is the size of the smallest valid object. Anything shorter was truncated.
 const chunkMin = frameHeader + 32
 
-// StoredChunks lists the chunks on which a base may rely. Cold chunks count as missing, like those that Verify marked as
-// damaged, so that the next base uploads them again.
+// StoredChunks lists the chunks. Cold chunks count as missing, like those that are marked as damaged, so that the next
+// base uploads them again.
 func (a *Archive) StoredChunks(ctx context.Context) (*StoredChunks, error) {
-	marked, err := a.damageMarks(ctx)
+	marks, err := a.damageMarks(ctx)
 	if err != nil {
 		return nil, err
 	}
 	s := new(StoredChunks)
 	err = a.Store.List(ctx, a.Dir(objstore.ChunksDir), "", func(o objstore.Object) error {
-		sum, ok := ParseSum(o.Name)
-		if ok && !marked.appliesTo(sum, o) {
-			delete(marked, sum)
-		}
-		switch _, isMarked := marked[sum]; {
-		case !ok, isMarked:
-		case o.Bytes < chunkMin:
-			s.bad = append(s.bad, sum)
-		case o.Cold:
-			s.cold = append(s.cold, sum)
-		default:
-			s.sums = append(s.sums, sum)
+		if sum, ok := ParseSum(o.Name); ok {
+			// A chunk that is newer than its marker was repaired by a server that may not delete the marker.
+			at, marked := marks[sum]
+			damaged := o.Bytes < chunkMin || marked && !o.Time.After(at)
+			s.list = append(s.list, StoredChunk{Sum: sum, Time: o.Time.UnixNano(), Bytes: o.Bytes, listed: true, damaged: damaged, cold: o.Cold})
 		}
 		return nil
 	})
-	s.bad = slices.AppendSeq(s.bad, maps.Keys(marked))
-	slices.SortFunc(s.sums, compareSums)
-	slices.SortFunc(s.bad, compareSums)
-	slices.SortFunc(s.cold, compareSums)
+	slices.SortFunc(s.list, func(a, b StoredChunk) int { return compareSums(a.Sum, b.Sum) })
+	for sum := range marks {
+		if !s.Find(sum).listed {
+			s.spoil(sum)
+		}
+	}
 	return s, err
 }
 
-// RestorableChunks is like stored, but includes the cold chunks, because the operator may have thawed them for a restore. It
-// returns nil for an Archive from Near, whose plans do not check the chunks.
+// RestorableChunks is like StoredChunks, but cold chunks count, because the operator may have thawed them for a restore.
+// It returns nil for an Archive from Near, whose plans do not check the chunks.
 func (a *Archive) RestorableChunks(ctx context.Context) (*StoredChunks, error) {
 	if a.near != nil {
 		return nil, nil
 	}
 	s, err := a.StoredChunks(ctx)
-	if err != nil || len(s.cold) == 0 {
-		return s, err
+	if err != nil {
+		return nil, err
 	}
-	sums := slices.Concat(s.sums, s.cold)
-	slices.SortFunc(sums, compareSums)
-	return &StoredChunks{sums: sums, bad: s.bad}, nil
+	for i := range s.list {
+		s.list[i].cold = false
+	}
+	return s, nil
 }
 
-func (s *StoredChunks) has(sum Sum) bool { return s != nil && contains(s.sums, sum) }
+// All returns the chunks in ascending order. The caller must not change them.
+func (s *StoredChunks) All() []StoredChunk { return s.list }
+
+func (s *StoredChunks) search(sum Sum) (int, bool) {
+	return slices.BinarySearchFunc(s.list, sum, func(c StoredChunk, sum Sum) int { return compareSums(c.Sum, sum) })
+}
+
+// Find returns what s has about a chunk, or zero. s may be nil.
+func (s *StoredChunks) Find(sum Sum) StoredChunk {
+	if s != nil {
+		if i, found := s.search(sum); found {
+			return s.list[i]
+		}
+	}
+	return StoredChunk{}
+}
+
+func (s *StoredChunks) has(sum Sum) bool { return s.Find(sum).listed && !s.isBad(sum) }
 
 // isBad reports whether the store has a damaged or cold object for this chunk, which an upload must overwrite.
 func (s *StoredChunks) isBad(sum Sum) bool {
-	return s != nil && (contains(s.bad, sum) || contains(s.cold, sum))
+	c := s.Find(sum)
+	return c.damaged || c.cold
 }
 
 func contains(ascending []Sum, sum Sum) bool {
@@ -93,12 +118,11 @@ func (s *StoredChunks) spoil(sum Sum) {
 	if s == nil {
 		return
 	}
-	if i, found := slices.BinarySearchFunc(s.sums, sum, compareSums); found {
-		s.sums = slices.Delete(s.sums, i, i+1)
+	i, found := s.search(sum)
+	if !found {
+		s.list = slices.Insert(s.list, i, StoredChunk{Sum: sum})
 	}
-	if i, found := slices.BinarySearchFunc(s.bad, sum, compareSums); !found {
-		s.bad = slices.Insert(s.bad, i, sum)
-	}
+	s.list[i].damaged = true
 }
 
 // Missing returns an error for the first object of base b that is not in s. It may also return the store's error from
@@ -107,14 +131,13 @@ func (s *StoredChunks) Missing(ctx context.Context, a *Archive, b *Base) error {
 	if s == nil {
 		return nil
 	}
-	for _, c := range b.Chunks {
-		if err := s.lacks(c.Sum); err != nil {
+	for _, l := range b.allLayers() {
+		err := s.missingOf(ctx, a, l)
+		if err != nil && !b.OfSnapshot() {
 			return fmt.Errorf("base of number %d: %w", b.At.Seq, err)
 		}
-	}
-	for _, l := range b.Layers {
-		if err := s.missingOf(ctx, a, l); err != nil {
-			return fmt.Errorf("base of number %d: %w", b.At.Seq, err)
+		if err != nil {
+			return err
 		}
 	}
 	return nil
@@ -122,6 +145,9 @@ func (s *StoredChunks) Missing(ctx context.Context, a *Archive, b *Base) error {
 
 // missingOf returns an error for the first object of layer l that is not in s. It caches the result.
 func (s *StoredChunks) missingOf(ctx context.Context, a *Archive, l Layer) error {
+	if l.chunks != nil {
+		return s.lacks(sumsOf(l.chunks)...)
+	}
 	err, known := s.layers[l.Objects]
 	if known {
 		return err
@@ -130,9 +156,7 @@ func (s *StoredChunks) missingOf(ctx context.Context, a *Archive, l Layer) error
 	if err = s.lacks(l.Objects); err == nil {
 		sums, err = a.objectsOf(ctx, l)
 	}
-	for i := 0; i < len(sums) && err == nil; i++ {
-		err = s.lacks(sums[i])
-	}
+	err = cmp.Or(err, s.lacks(sums...))
 	if s.layers == nil {
 		s.layers = map[Sum]error{}
 	}
@@ -140,14 +164,24 @@ func (s *StoredChunks) missingOf(ctx context.Context, a *Archive, l Layer) error
 	return err
 }
 
-func (s *StoredChunks) lacks(sum Sum) error {
-	switch {
-	case s.has(sum):
-		return nil
-	case contains(s.cold, sum):
-		return ColdAsLost(fmt.Errorf("chunk %s: %w", sum, objstore.ErrCold))
+// lacks returns an ErrMissing for the first of the chunks that is not usable.
+func (s *StoredChunks) lacks(sums ...Sum) error {
+	for _, sum := range sums {
+		switch c := s.Find(sum); {
+		case !c.listed:
+			return fmt.Errorf("%w: chunk %s", objstore.ErrMissing, sum)
+		case c.damaged:
+			return objstore.Absent(fmt.Sprintf("chunk %s: %v", sum, objstore.ErrCorrupt))
+		case c.cold:
+			return ColdAsLost(fmt.Errorf("chunk %s: %w", sum, objstore.ErrCold))
+		}
 	}
-	return fmt.Errorf("%w: chunk %s", objstore.ErrMissing, sum)
+	return nil
+}
+
+// StoredAfter returns those of the chunks that the store has received after a time.
+func (s *StoredChunks) StoredAfter(sums []Sum, at time.Time) []Sum {
+	return slices.DeleteFunc(slices.Clone(sums), func(sum Sum) bool { return s.Find(sum).Time <= at.UnixNano() })
 }
 
 // ColdAsLost turns ErrCold into ErrMissing. Servers that make backups use it because they cannot wait for somebody to
@@ -167,11 +201,6 @@ func (a *Archive) complete(ctx context.Context, b *Base) error {
 		return err
 	}
 	var unlisted []Sum
-	for _, c := range b.Chunks {
-		if !present.has(c.Sum) {
-			unlisted = append(unlisted, c.Sum)
-		}
-	}
 	err = objstore.Prefetch(ctx, b.Layers, a.objectsOf, func(_ Layer, sums []Sum) error {
 		unlisted = append(unlisted, slices.DeleteFunc(sums, present.has)...)
 		return nil
@@ -192,11 +221,9 @@ func (a *Archive) NoteDamage(ctx context.Context, sum Sum) error {
 	return a.PutNote(ctx, objstore.DamagedDir, sum.String(), false)
 }
 
-// damageMarks holds the times at which chunks were marked as damaged.
-type damageMarks map[Sum]time.Time
-
-func (a *Archive) damageMarks(ctx context.Context) (damageMarks, error) {
-	marks := damageMarks{}
+// damageMarks returns the times at which chunks were marked as damaged.
+func (a *Archive) damageMarks(ctx context.Context) (map[Sum]time.Time, error) {
+	marks := map[Sum]time.Time{}
 	err := a.Store.List(ctx, a.Dir(objstore.DamagedDir), "", func(o objstore.Object) error {
 		if sum, ok := ParseSum(o.Name); ok {
 			marks[sum] = o.Time
@@ -204,13 +231,6 @@ func (a *Archive) damageMarks(ctx context.Context) (damageMarks, error) {
 		return nil
 	})
 	return marks, err
-}
-
-// appliesTo reports whether a listed chunk is marked as damaged. A chunk that is newer than its marker was repaired by
-// a server that may not delete the marker.
-func (m damageMarks) appliesTo(sum Sum, chunk objstore.Object) bool {
-	at, marked := m[sum]
-	return marked && !chunk.Time.After(at)
 }
 
 // foundCorrupt marks a chunk as damaged in the store, after reading it has failed with err, an ErrCorrupt. It returns

@@ -12,7 +12,7 @@ import (
 // clone shares. Goes to: restore/clones.go and retention/clones.go.
 //
 // Such a clone has no manifest, records or base (full backup). So a program that does not know of SameAs finds a volume
-// without a base, and never takes the clone for empty; see clones_old.go.
+// without a base, and never takes the clone for empty.
 
 // SharedState identifies the archived state of a clone's origin.
 type SharedState struct {

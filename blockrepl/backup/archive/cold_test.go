@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
@@ -135,49 +134,11 @@ func TestColdProgressDoesNotBlockTheNextBase(t *testing.T) {
 }
 
 // Bug: the backups of a volume stopped once it had been idle for longer than a lifecycle rule allows.
-func TestColdManifestAndDescriptionAreStoredAgain(t *testing.T) {
+func TestColdManifestIsStoredAgain(t *testing.T) {
 	w, m, _ := backedUp(t)
-	a, ctx := w.Up[0].Archive, t.Context()
-	var outdated, current archive.LastSeen
-	for i, last := range []*archive.LastSeen{&outdated, &current} {
-		if _, err := a.DescribeAgain(ctx, last, func(*archive.Description) *archive.Description {
-			return &archive.Description{Name: "db", Size: w.VolumeSize, Number: record.Seq(i)}
-		}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	m.Cold = map[string]bool{a.ManifestName(): true, a.DescriptionName(): true}
-	keep := func(*archive.Description) *archive.Description { return nil }
-	for _, last := range []*archive.LastSeen{{}, &outdated} {
-		if _, err := a.DescribeAgain(ctx, last, keep); !errors.Is(err, objstore.ErrCold) {
-			t.Errorf("without the stored version: got %v, want ErrCold", err)
-		}
-	}
-	if d, err := a.DescribeAgain(ctx, &current, keep); err != nil || d.Number != 1 {
-		t.Errorf("got the description %+v, %v", d, err)
-	}
-	if err := w.Up[0].Refresh(ctx); err != nil {
-		t.Fatal(err)
+	m.Cold = map[string]bool{w.Up[0].Archive.ManifestName(): true}
+	if gap := w.Send(0, false); gap != "" || w.Up[0].StoredManifest().Rebuilt != 0 {
+		t.Errorf("a sender that remembers the manifest reports the gap %q, or has forgotten something", gap)
 	}
 	w.Newest()
-}
-
-// Bug: a former master replaced a cold description with the older one that it remembered.
-func TestColdDescriptionIsNotReplacedByAnOlderOne(t *testing.T) {
-	w, m, _ := backedUp(t)
-	m.Unconditional = true
-	a, ctx := w.Up[0].Archive, t.Context()
-	var outdated archive.LastSeen
-	for i, last := range []*archive.LastSeen{&outdated, {}} {
-		if _, err := a.DescribeAgain(ctx, last, func(*archive.Description) *archive.Description {
-			return &archive.Description{Name: "db", Size: w.VolumeSize, Number: record.Seq(i + 1)}
-		}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	m.Times[a.DescriptionName()] = time.Now().Add(time.Hour)
-	m.Cold = map[string]bool{a.DescriptionName(): true}
-	if d, err := a.DescribeAgain(ctx, &outdated, func(*archive.Description) *archive.Description { return nil }); !errors.Is(err, objstore.ErrCold) {
-		t.Errorf("got the description %+v and %v, want ErrCold", d, err)
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,8 +18,6 @@ import (
 
 // Comes from: a volume's servers, whenever anything but its content changes. Does: stores what the volume is. Goes to:
 // the list, restores and standbys.
-//
-// The description is not part of the manifest, because release 0.3.0 drops unknown fields when it rewrites that.
 
 // Description is all that the archive knows of a volume besides its content.
 type Description struct {
@@ -37,18 +36,18 @@ type Description struct {
 	Created   time.Time `json:"created,omitzero"` // zero if the journal's first record was trimmed before the volume was described
 	Removed   time.Time `json:"removed,omitzero"` // zero while the volume exists
 	Continues *Origin   `json:"continues,omitempty"`
-	// SameAs is set for a clone that shares its origin's backup, or did so until its first write. Release 0.5.0 ignores it.
+	// SameAs is set for a clone that shares its origin's backup, or did so until its first write.
 	SameAs *SameAs `json:"same_as,omitempty"`
-	// Terms is the history of the volume's names and origins. Release 0.4.0 ignores it, and drops it when it replaces
-	// the description, so read it with Log.
+	// Terms is the history of the volume's names and origins. A description of 0.4.0 lacks it, so
+	// read it with Log.
 	Terms []terms.Event `json:"terms,omitempty"`
 	// ProjectID is the id of the project that has the volume, or had it at its removal, and Project is that project's
-	// name. Release 0.4.0 ignores both.
+	// name.
 	ProjectID string `json:"project_id,omitempty"`
 	Project   string `json:"project,omitempty"`
-	// Share is the volume's share, or its dormant share, without the secret. Release 0.4.0 ignores it.
+	// Share is the volume's share, or its dormant share, without the secret.
 	Share *client.Share `json:"share,omitempty"`
-	// Templates lists the published snapshots. Release 0.5.0 ignores it.
+	// Templates lists the published snapshots.
 	Templates []Template `json:"templates,omitempty"`
 
 	Server       string       `json:"server"`  // the server that wrote this description
@@ -200,7 +199,7 @@ func (d *Description) check(volume record.VolumeID) error {
 	}
 	seen := map[string]bool{}
 	for _, s := range d.Snapshots {
-		if !client.ValidBookmark(s.Name) || seen[s.Name] || s.Size <= 0 || s.Size > record.MaxSize {
+		if !client.ValidSnapshot(s.Name) || seen[s.Name] || s.Size <= 0 || s.Size > record.MaxSize {
 			return fmt.Errorf("snapshot %.80q has an invalid name or size, or is listed twice", s.Name)
 		}
 		seen[s.Name] = true
@@ -215,14 +214,14 @@ func (a *Archive) DescriptionName() string {
 
 // Description reads the volume's description. It returns ErrMissing if there is none, as after release 0.3.0.
 func (a *Archive) Description(ctx context.Context) (*Description, error) {
-	d, _, err := a.loadDescription(ctx, a.DescriptionName(), new(LastSeen))
+	d, _, err := a.loadDescription(ctx, a.DescriptionName())
 	return d, err
 }
 
 // loadDescription reads a description and the store's version tag for it. It returns the tag even if the object is
 // damaged, so that the object can be replaced.
-func (a *Archive) loadDescription(ctx context.Context, name string, last *LastSeen) (d *Description, tag string, err error) {
-	b, tag, err := last.load(ctx, a.Store, name, descriptionBytes+1024)
+func (a *Archive) loadDescription(ctx context.Context, name string) (d *Description, tag string, err error) {
+	b, tag, err := a.Store.Load(ctx, name, descriptionBytes+1024)
 	if err != nil {
 		return nil, "", err
 	}
@@ -245,10 +244,21 @@ func (a *Archive) loadDescription(ctx context.Context, name string, last *LastSe
 	return d, tag, nil
 }
 
+// dropStandIn removes the made-up event with which release 0.6.0 ends the Terms of a clone that shares its origin's backup.
+func (d *Description) dropStandIn() {
+	i := slices.IndexFunc(d.Terms, func(e terms.Event) bool { return e.Cause == terms.Cloned })
+	if i < 0 || !d.SameAs.Lasts() || d.SameAs.Wrong {
+		return
+	}
+	shared := terms.Origin{Volume: d.SameAs.Origin.Volume, Number: d.SameAs.Origin.Number}
+	if last := len(d.Terms) - 1; d.Terms[last] == (terms.Event{Cause: terms.Restored, Time: d.Terms[i].Time.UTC(), Origin: shared}) {
+		d.Terms = d.Terms[:last]
+	}
+}
+
 func (a *Archive) sealDescription(name string, d Description) ([]byte, error) {
 	d.Version = descriptionVersion
 	d.Volume = a.Volume
-	d.addStandIn()
 	content, err := json.Marshal(d)
 	if err == nil {
 		err = d.check(a.Volume)
@@ -266,15 +276,9 @@ func (a *Archive) sealDescription(name string, d Description) ([]byte, error) {
 // stored. change receives the stored description, or nil if that is missing or damaged, and is called again if another
 // server writes meanwhile. For a newly activated standby, Describe calls PutSuccessor first.
 func (a *Archive) Describe(ctx context.Context, change func(stored *Description) *Description) (*Description, error) {
-	return a.DescribeAgain(ctx, new(LastSeen), change)
-}
-
-// DescribeAgain is Describe for a caller that keeps last between its calls. It can then replace a description that the
-// store has moved to cold storage.
-func (a *Archive) DescribeAgain(ctx context.Context, last *LastSeen, change func(stored *Description) *Description) (*Description, error) {
 	name := a.DescriptionName()
 	for range manifestTries {
-		stored, tag, err := a.loadDescription(ctx, name, last)
+		stored, tag, err := a.loadDescription(ctx, name)
 		if err != nil && !errors.Is(err, objstore.ErrMissing) && !errors.Is(err, objstore.ErrCorrupt) {
 			return nil, err
 		}
@@ -302,9 +306,7 @@ func (a *Archive) DescribeAgain(ctx context.Context, last *LastSeen, change func
 		case oversized:
 			err = a.Store.Put(ctx, name, object, false)
 		default:
-			if tag, err = a.Store.Swap(ctx, name, object, tag); err == nil {
-				*last = LastSeen{object, tag, time.Now()}
-			}
+			_, err = a.Store.Swap(ctx, name, object, tag)
 		}
 		if !errors.Is(err, objstore.ErrExists) {
 			return d, err
@@ -346,7 +348,7 @@ func ReadSuccessors(ctx context.Context, s objstore.Store, k Key, wanted func(Su
 		if wanted != nil && !wanted(x) {
 			continue
 		}
-		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.Successor}).loadDescription(ctx, x.Name, new(LastSeen))
+		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.Successor}).loadDescription(ctx, x.Name)
 		switch {
 		case unread == nil && d.Continues != nil:
 			list = append(list, d)
@@ -404,4 +406,10 @@ func (d *Description) Log() []terms.Event {
 		return terms.Merge(d.Terms, d.Facts().Origin)
 	}
 	return terms.Complete(nil, d.Facts())
+}
+
+// IsAfter reports whether any part of v is later than that of other.
+func (v StateVersion) IsAfter(other StateVersion) bool {
+	order := cmp.Or(v.Epoch.Compare(other.Epoch), cmp.Compare(v.Roster, other.Roster))
+	return v.Naming > other.Naming || v.Projects > other.Projects || v.Share > other.Share || v.Templates > other.Templates || order > 0
 }

@@ -25,27 +25,13 @@ import (
 // Every later version must read the archive in testdata/described1.txt.
 func TestDescriptionOfVersion1IsRead(t *testing.T) {
 	const file = "testdata/described1.txt"
-	ctx, want, volumeHeartbeat := t.Context(), modeltest.Described(), archive.VolumeHeartbeat{Time: modeltest.Noon, Number: 3, Server: "a"}
-	a := &archive.Archive{Store: storetest.NewMemoryStore(), Key: bytes.Repeat([]byte{1}, archive.KeyBytes), Volume: modeltest.VolumeID}
-	if *writeGolden {
-		modeltest.Small(t, a)
-		modeltest.Describe(t, a, want)
-		base, err := a.CopyChunks(ctx, modeltest.Still("first"), archive.CopyOptions{Version1: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		base.Name, base.BaseName = "vol0", want.Snapshots[0].BaseName()
-		if err := errors.Join(a.PutBase(ctx, base), a.PutVolumeHeartbeat(ctx, volumeHeartbeat, time.Time{})); err != nil {
-			t.Fatal(err)
-		}
-		saveFixture(t, file, a.Store.(*storetest.MemoryStore))
-	}
-	a.Store = storetest.LoadFixture(t, file)
+	ctx, want := t.Context(), modeltest.Described()
+	a := &archive.Archive{Store: storetest.LoadFixture(t, file), Key: bytes.Repeat([]byte{1}, archive.KeyBytes), Volume: modeltest.VolumeID}
 	if e, err := inventory.Find(ctx, a.Store, a.Key, "vol0", record.VolumeID{}); err != nil || !reflect.DeepEqual(e.Description, want) {
 		t.Errorf("got %+v, %v; want %+v", e, err, want)
 	}
-	if got, err := a.VolumeHeartbeat(ctx); err != nil || got != volumeHeartbeat {
-		t.Errorf("pulse: got %v, %v; want %v", got, err, volumeHeartbeat)
+	if got, err := inventory.Seen(ctx, a); err != nil || !got.Equal(modeltest.Noon) {
+		t.Errorf("pulse: got %v, %v; want %v", got, err, modeltest.Noon)
 	}
 	if list, err := archive.Successors(ctx, a.Store, a.Key); err != nil || len(list) != 1 || list[0].Volume != modeltest.VolumeID || list[0].Family() != modeltest.Ancestor {
 		t.Errorf("successors: got %v, %v; want the volume", list, err)
@@ -236,5 +222,16 @@ func TestTemplatesOfADescriptionAreRead(t *testing.T) {
 	var d archive.Description
 	if err := json.Unmarshal([]byte(stored), &d); err != nil || !reflect.DeepEqual(d.Templates, want) || d.StateVersion.Templates != 2 {
 		t.Errorf("got %+v, %v", d, err)
+	}
+}
+
+func TestStandInOfRelease060IsNoPartOfTheHistory(t *testing.T) {
+	a := &archive.Archive{Store: storetest.NewMemoryStore(), Volume: modeltest.VolumeID}
+	origin := terms.Origin{Volume: modeltest.Ancestor, Number: 7}
+	modeltest.Describe(t, a, archive.Description{Name: "twin", Size: 1024,
+		SameAs: &archive.SameAs{Origin: archive.SharedState{Volume: origin.Volume, Number: origin.Number}},
+		Terms:  []terms.Event{{Cause: terms.Cloned, Time: modeltest.Noon, Origin: origin}, {Cause: terms.Restored, Time: modeltest.Noon, Origin: origin}}})
+	if d, err := a.Description(t.Context()); err != nil || len(d.Terms) != 1 || d.Terms[0].Cause != terms.Cloned {
+		t.Errorf("got %+v, %v; want only the cloning", d, err)
 	}
 }

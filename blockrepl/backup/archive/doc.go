@@ -22,7 +22,7 @@
 //	volumes/UUID/index/TO-FROM-SUM      which ranges many segments change       index.go, summary.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the volume's layers or chunks   base.go
 //	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot_base.go
-//	volumes/UUID/pulses/TIME            a volume heartbeat, for release 0.4.0   volume_heartbeat.go
+//	volumes/UUID/pulses/TIME            a sign of life, stored up to 0.6.0      volume_heartbeat.go
 //	volumes/UUID/chunks/SUM             a chunk, a pack or a layer's index      layer.go
 //	volumes/UUID/sums/…                 block checksums, for the proof          block_sums.go, restore/compare.go
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
@@ -46,8 +46,11 @@
 // manifest is rarely rewritten in a bucket, which may keep every version. Servers replace the manifest by
 // compare-and-swap; in a directory they lock a file below locks/ for that.
 //
+// The manifest is a cache of those names. Whoever finds it missing, damaged or cold makes it anew (rebuild.go).
+//
 // The record with which the operator accepts a changed image is never archived, so a new timeline starts there too
-// (position.go). The manifest also lists the ends of abandoned chains, which readers skip (abandon.go).
+// (position.go). The manifest also lists the ends of abandoned chains, which readers skip (abandon.go). Any other chain
+// that contradicts the timelines is a fork (fork.go).
 //
 // # Clones
 //
@@ -76,8 +79,8 @@
 //	directory  for each page: u64 start of its first run, u64 end of its last run, [32] sum
 //	objects    the [32] sums of the layer's packs, pages and directory, ascending; for audits and pruning
 //
-// A base of version 1 lists whole chunks instead. Release 0.4.0 knows only that version, so a server still writes it
-// while a member of the volume runs 0.4.0, or the operator has set old_standbys.
+// A base of version 1 lists whole chunks instead. Releases up to 0.6.0 have stored such bases. They are restored,
+// verified and pruned like any other, and the next base inherits their chunks as its first layer.
 //
 // # Format of an object
 //
@@ -87,7 +90,7 @@
 //	 4  u8    1 manifest, 2 records, 3 base, 4 chunk, 5 lock, note or pin, 6 finished range, 7 description,
 //	          8 heartbeat of a volume or a server, 9 list of new volumes or a period's servers, 12 index, 20 checksums,
 //	          21 fragment
-//	 5  u8    codec of the content, as of a record: 0 none, 1 s2
+//	 5  u8    codec of the content, as of a record: 0 none, 1 s2, 2 zstd
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM
 //	 7  u8    zero
 //	 8  u64   length of the content, in bytes, uncompressed

@@ -23,15 +23,13 @@ const (
 	IndexAfterBytes    = indexAfterBytes
 	InlineMax          = inlineMax
 	KindDescription    = kindDescription
-	KindLock           = kindLock
 	LargeSegmentBytes  = largeSegmentBytes
 	LayersMax          = layersMax
 	LockEvery          = lockEvery
 	LockLate           = lockLate
-	LockLong           = lockLong
 	NewVolumesBytes    = newVolumesBytes
 	NewVolumesPeriod   = newVolumesPeriod
-	NewerFor           = newerFor
+	QuietFor           = quietFor
 	QuietPerPoll       = quietPerPoll
 	RegionBytes        = regionBytes
 	ReleasedSuffix     = releasedSuffix
@@ -40,7 +38,6 @@ const (
 
 type (
 	FinishedRange = finishedRange
-	Heartbeat     = heartbeat
 	Indexer       = indexer
 	LockJSON      = lockJSON
 )
@@ -63,16 +60,8 @@ func (a *Archive) FinishedRanges(ctx context.Context) ([]*finishedRange, error) 
 
 func (a *Archive) ObjectsOf(ctx context.Context, l Layer) ([]Sum, error) { return a.objectsOf(ctx, l) }
 
-func (a *Archive) PutChunk(ctx context.Context, sum Sum, p []byte, again bool, sealed func()) error {
-	return a.putChunk(ctx, sum, p, again, sealed)
-}
-
 func (a *Archive) PutFinishedRange(ctx context.Context, s *finishedRange) error {
 	return a.putFinishedRange(ctx, s)
-}
-
-func (a *Archive) SealJSON(is kind, name string, what any) ([]byte, error) {
-	return a.sealJSON(is, name, what)
 }
 
 func (b *Base) Position() epochs.Position { return b.position() }

@@ -19,11 +19,12 @@ type finishedRange struct {
 	Size    int64 `json:"size_bytes"` // of the volume
 	// Upto is the last record that may have affected these blocks.
 	Upto TimedPos `json:"upto"`
-	// Below lists the layers that the base inherits from an earlier one, and Version1 selects its format. Only an
-	// attempt with the same values can reuse this range.
-	Below    []Layer `json:"below,omitempty"`
-	Version1 bool    `json:"version1,omitempty"`
-	Data     int64   `json:"data_bytes"` // the bytes of data in the range's packs
+	// Below lists the layers that the base inherits from an earlier one. Only an attempt with the same layers can reuse
+	// this range.
+	Below []Layer `json:"below,omitempty"`
+	// Version1 marks a range that release 0.6.0 or 0.5.0 has stored for a base of version 1. No attempt reuses it.
+	Version1 bool  `json:"version1,omitempty"`
+	Data     int64 `json:"data_bytes"` // the bytes of data in the range's packs
 	from     record.Pos
 	first    int64
 	end      int64

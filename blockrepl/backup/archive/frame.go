@@ -37,9 +37,9 @@ const (
 	kindLock          kind = 5
 	kindFinishedRange kind = 6
 
-	kindDescription     kind = 7
-	kindVolumeHeartbeat kind = 8
-	kindNewVolumes      kind = 9
+	kindDescription kind = 7
+	kindHeartbeat   kind = 8
+	kindNewVolumes  kind = 9
 
 	kindIndex    kind = 12
 	kindFragment kind = 21
@@ -48,9 +48,7 @@ const (
 const (
 	frameMagic   = uint32('B') | uint32('R')<<8 | uint32('A')<<16 | frameVersion<<24
 	frameVersion = 1
-	// layeredFrame is the format version of a base with layers. If only the base's JSON header had a new version,
-	// release 0.4.0 would take the base for a damaged one. With this version it asks for a newer program, and neither
-	// restores from the base nor prunes its objects.
+	// layeredFrame is the format version of a base with layers.
 	layeredFrame = 2
 	frameHeader  = 48 // bytes before the content
 	saltBytes    = 32

@@ -10,7 +10,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
@@ -41,8 +40,6 @@ type HeartbeatEntry struct {
 	// Suspended is set if the volume takes no writes at this server. Servers that it cannot reach may have later
 	// records.
 	Suspended bool `json:"suspended,omitempty"`
-	// Lacks is the checksum of the archive's last record if this server is the master and does not have that record, or 0.
-	Lacks uint64 `json:"lacks,string,omitempty"`
 	// Ended is zero while the server still reports the volume as live. Afterwards it is the time of the last heartbeat
 	// that did so, in Unix nanoseconds.
 	Ended int64 `json:"ended,omitempty"`
@@ -58,19 +55,20 @@ type heartbeat struct {
 	Count   uint64           `json:"count,omitempty"`
 	List    string           `json:"list,omitempty"`
 	Entries []HeartbeatEntry `json:"notices,omitempty"`
-	// AlwaysNew is set if release 0.5.0 has stored neither this heartbeat nor an earlier one of the same server.
+	// AlwaysNew is set in every new heartbeat. If one lacks it, a server of 0.6.0 uploads each of its clones whole.
 	AlwaysNew bool `json:"always_new,omitempty"`
-	// Boot identifies the boot of the writer's host, or is "".
-	Boot string `json:"boot,omitempty"`
-	// Twin is set while the writer knows that another running process stores heartbeats under its identity.
-	Twin bool `json:"twin,omitempty"`
 }
 
 const (
 	// HeartbeatEvery is the longest interval between a server's heartbeats, and HeartbeatGap the shortest. The gap
 	// keeps each object below the 10,000 versions that some stores allow.
-	HeartbeatEvery   = time.Minute
-	HeartbeatGap     = 5 * time.Second
+	HeartbeatEvery = time.Minute
+	HeartbeatGap   = 5 * time.Second
+	// HeartbeatPeriod is how long heartbeats replace each other under one name.
+	HeartbeatPeriod = 12 * time.Hour
+	// noteBytes bounds the note of an activation, and a volume's own heartbeat.
+	noteBytes = 1024
+
 	heartbeatVersion = 1
 	serversStem      = "servers"
 	activatedStem    = "activated"
@@ -94,7 +92,7 @@ func periodic(stem string, at time.Time) string { return stem + "." + periodName
 
 // periodName returns the start of a period in Unix seconds, as 8 hexadecimal digits.
 func periodName(at time.Time) string {
-	return fmt.Sprintf("%08x", uint32(at.Truncate(VolumeHeartbeatPeriod).Unix()))
+	return fmt.Sprintf("%08x", uint32(at.Truncate(HeartbeatPeriod).Unix()))
 }
 
 // isHeartbeat reports whether a name in objstore.HeartbeatsDir is that of a heartbeat.
@@ -110,7 +108,7 @@ func readHeartbeat(ctx context.Context, s objstore.Store, k Key, name string) (h
 	if err != nil {
 		return h, err
 	}
-	err = openJSON(k, kindVolumeHeartbeat, name, b, &h)
+	err = openJSON(k, kindHeartbeat, name, b, &h)
 	switch {
 	case h.Version > heartbeatVersion:
 		return h, fmt.Errorf("%s has version %d, this program knows %d: %w", name, h.Version, heartbeatVersion, ErrVersion)
@@ -126,17 +124,13 @@ func isList(name string) bool {
 	return ok
 }
 
-// HeartbeatWriter stores the heartbeats of one server. Only Inherited and WatchBoot are safe for concurrent use.
+// HeartbeatWriter stores the heartbeats of one server. It is not safe for concurrent use.
 type HeartbeatWriter struct {
-	Boot string // the id of the host's boot, or ""; set it before the first use
-
 	store  objstore.Store
 	key    Key
 	server string
 	run    uint64
 	count  uint64
-	// alwaysNew is heartbeat.AlwaysNew, which each run inherits from the run before.
-	alwaysNew bool
 
 	entries map[record.VolumeID]HeartbeatEntry // as last stored; nil until the server's earlier heartbeat has been read
 	time    time.Time                          // the time of the last heartbeat
@@ -144,16 +138,6 @@ type HeartbeatWriter struct {
 	list    entryList
 	earlier []string  // the previous names of the heartbeat and its list; not deleted, because a reader may still ask for them
 	checked time.Time // when name was last found in the period's servers object
-
-	twin   twin
-	other  otherPeriod
-	copied bool      // the last CheckTwin has read a heartbeat of this run that this process never stored
-	reread time.Time // when CheckTwin last read the heartbeat
-	dated  time.Time // the Time of the last heartbeat that this writer has tried to store
-	putAt  time.Time // when the last attempt to store a heartbeat ended
-	intact bool      // the last CheckTwin has read the last heartbeat of this writer
-
-	inherited atomic.Pointer[beat] // the server's last heartbeat before this writer's first; nil until it has been read
 }
 
 // entryList is a stored list of heartbeat entries, to which later heartbeats refer. The zero value stands for no list.
@@ -168,7 +152,7 @@ type entryList struct {
 func NewHeartbeatWriter(s objstore.Store, k Key, server record.Incarnation) *HeartbeatWriter {
 	h := fnv.New64a()
 	h.Write(server[:])
-	return &HeartbeatWriter{store: s, key: k, server: Hex16(h.Sum64()), run: rand.Uint64(), other: otherPeriod{listed: time.Now()}}
+	return &HeartbeatWriter{store: s, key: k, server: Hex16(h.Sum64()), run: rand.Uint64()}
 }
 
 // Put stores a heartbeat that reports the volumes of live as live, and all earlier ones as ended. now is the server's
@@ -194,9 +178,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 		}
 	}
 	w.count++
-	w.dated = now
-	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: w.alwaysNew, Boot: w.Boot, Twin: w.twin.lives})
-	w.putAt = time.Now()
+	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: true})
 	renamed := name != w.name || list.name != w.list.name
 	if renamed { // even after an error, because the store may have received the heartbeat
 		w.earlier = []string{w.name, w.list.name}
@@ -218,65 +200,39 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 func (w *HeartbeatWriter) put(ctx context.Context, name string, h heartbeat) error {
 	h.Version = heartbeatVersion
 	name = objstore.Join(objstore.HeartbeatsDir, name)
-	object, err := (&Archive{Key: w.key}).sealJSON(kindVolumeHeartbeat, name, h)
+	object, err := (&Archive{Key: w.key}).sealJSON(kindHeartbeat, name, h)
 	if err != nil {
 		return err
 	}
 	return w.store.Put(ctx, name, object, false)
 }
 
-// readOwn returns the server's current heartbeats by name, without the unreadable ones.
-func (w *HeartbeatWriter) readOwn(ctx context.Context, now time.Time) (map[string]*beat, error) {
+// resume reads the server's newest heartbeat, so that a restart does not erase when a volume was last seen.
+func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
 	names := map[string]bool{periodic(w.server, now): true}
 	listed, err := listHeartbeats(ctx, w.store)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, o := range listed {
 		if strings.HasPrefix(o.Name, w.server) {
 			names[o.Name] = true
 		}
 	}
-	beats := map[string]*beat{}
+	last := &beat{entries: map[record.VolumeID]HeartbeatEntry{}}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		b, err := readBeat(ctx, w.store, w.key, name, nil)
-		if err == nil {
-			beats[name] = b
-		} else if !IsUnreadable(err) {
-			return nil, err
+		if err != nil && !IsUnreadable(err) {
+			return err
 		}
-	}
-	return beats, nil
-}
-
-// readLast returns the server's newest heartbeat and its name. Both are empty if the store has none.
-func (w *HeartbeatWriter) readLast(ctx context.Context, now time.Time) (last *beat, lastName string, _ error) {
-	beats, err := w.readOwn(ctx, now)
-	if err != nil {
-		return nil, "", err
-	}
-	last = &beat{entries: map[record.VolumeID]HeartbeatEntry{}}
-	for _, name := range slices.Sorted(maps.Keys(beats)) {
-		if b := beats[name]; b.Time.After(last.Time) {
+		if err == nil && b.Time.After(last.Time) {
 			last = b
-			lastName = name
+			w.name = name
 		}
 	}
-	w.inherited.CompareAndSwap(nil, last)
-	return last, lastName, nil
-}
-
-// resume reads the server's last heartbeat, so that a restart does not erase when a volume was last seen.
-func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
-	last, name, err := w.readLast(ctx, now)
-	if err != nil {
-		return err
-	}
-	w.name = name
 	// The list's time stays zero, so the next Put replaces the list.
 	w.entries = last.entries
 	w.time = last.Time
-	w.alwaysNew = last.AlwaysNew || last.Time.IsZero()
 	w.list = entryList{name: last.List}
 	return nil
 }
@@ -337,7 +293,7 @@ func differing(all, listed map[record.VolumeID]HeartbeatEntry) (list []Heartbeat
 // a store may forbid deletions.
 func (w *HeartbeatWriter) deleteOld(ctx context.Context, now time.Time) {
 	keep := append([]string{w.name, w.list.name}, w.earlier...)
-	past := periodName(now.Add(-2 * VolumeHeartbeatPeriod))
+	past := periodName(now.Add(-2 * HeartbeatPeriod))
 	var old []string
 	_ = w.store.List(ctx, objstore.HeartbeatsDir, "", func(o objstore.Object) error {
 		stem, period, _ := strings.Cut(o.Name, ".")
@@ -412,10 +368,10 @@ func noteActivation(ctx context.Context, s objstore.Store) {
 	_ = s.Put(ctx, objstore.Join(objstore.HeartbeatsDir, periodic(activatedStem, time.Now())), []byte(Hex16(rand.Uint64())), false)
 }
 
-// LastActivation returns a text that changes whenever a standby is activated, unless release 0.4.0 does that. It takes
+// LastActivation returns a text that changes whenever a standby is activated. It takes
 // one read, which costs a twelfth of a listing at Amazon.
 func LastActivation(ctx context.Context, s objstore.Store) (string, error) {
-	b, err := s.Get(ctx, objstore.Join(objstore.HeartbeatsDir, periodic(activatedStem, time.Now())), volumeHeartbeatBytes)
+	b, err := s.Get(ctx, objstore.Join(objstore.HeartbeatsDir, periodic(activatedStem, time.Now())), noteBytes)
 	if errors.Is(err, objstore.ErrMissing) {
 		return "", nil
 	}

@@ -39,7 +39,6 @@ type beat struct {
 	digest  uint64                             // a hash of all entries' volumes and digests
 	arrived time.Time                          // when it was first read
 	moved   time.Time                          // when the entries of this heartbeat last changed
-	report  twinReport
 }
 
 // readBeat reads a heartbeat and its list. known is the result of the last read, or nil, and is returned if the store
@@ -72,13 +71,11 @@ func readBeat(ctx context.Context, s objstore.Store, k Key, name string, known *
 		b.digest += n.Digest ^ binary.LittleEndian.Uint64(id[:])
 	}
 	if known != nil {
-		b.report = known.report
 		b.moved = known.moved
 		if !maps.Equal(known.entries, b.entries) {
 			b.moved = b.arrived
 		}
 	}
-	b.report = b.report.after(&h, b.arrived)
 	return b, nil
 }
 
@@ -153,7 +150,7 @@ func (h *Heartbeats) find(ctx context.Context, s objstore.Store) error {
 	}
 	named := map[string]bool{}
 	for _, period := range periods {
-		names, _, err := loadServers(ctx, s, now.Add(period*VolumeHeartbeatPeriod))
+		names, _, err := loadServers(ctx, s, now.Add(period*HeartbeatPeriod))
 		if err != nil {
 			return err
 		}
@@ -236,7 +233,6 @@ func (h *Heartbeats) read(ctx context.Context, s objstore.Store, k Key, names []
 		case r.err == nil:
 			if w.beat == nil && !w.stamp.IsZero() && began.Sub(w.stamp) > listAgain { // an old heartbeat of a long dead server must not count as new
 				r.beat.arrived = w.stamp
-				r.beat.report = twinReport{}
 			}
 			w.beat = r.beat
 			w.read = began
@@ -291,12 +287,6 @@ type News struct {
 	// the archive.
 	Live, Suspended bool
 	Stored          record.Seq
-	// Committed is the highest last record among these servers. In contrast to Sign, it depends on no server's clock.
-	Committed record.Seq
-	// Twin is set while a server of the volume reports that a running copy of it uses the archive too.
-	Twin bool
-	// Lacks holds the checksums of archived records that a master, living or not, has reported not to have.
-	Lacks []uint64
 
 	Digests  []uint64 // one for each reporting server; it changes with the manifest or description
 	segments []LogSegment
@@ -316,10 +306,6 @@ func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 		}
 		signs = append(signs, sign)
 		news.Seen = Later(news.Seen, sign.Time)
-		news.Twin = news.Twin || b.report.holds(time.Now())
-		if n.Lacks != 0 {
-			news.Lacks = append(news.Lacks, n.Lacks)
-		}
 		news.Digests = append(news.Digests, n.Digest)
 		if n.Ended == 0 && time.Since(b.arrived) < LiveFor {
 			news.add(n)
@@ -327,7 +313,7 @@ func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 	}
 	for _, s := range signs {
 		best := news.Sign
-		abandoned := news.Seen.Sub(s.Time) >= newerFor // the cluster may have gone on without that server's writes
+		abandoned := news.Seen.Sub(s.Time) >= quietFor // the cluster may have gone on without that server's writes
 		if !abandoned && cmp.Or(s.Epoch.Compare(best.Epoch), cmp.Compare(s.Number, best.Number), s.Time.Compare(best.Time)) > 0 {
 			news.Sign = s
 		}
@@ -342,7 +328,6 @@ func (n *News) add(heartbeatEntry HeartbeatEntry) {
 	} else {
 		n.Live = true
 	}
-	n.Committed = max(n.Committed, heartbeatEntry.Number)
 	n.Stored = max(n.Stored, heartbeatEntry.Stored)
 	for name := range strings.FieldsSeq(heartbeatEntry.Segments) {
 		if p, ok := ParseSegment(name); ok {

@@ -209,116 +209,21 @@ func TestCatalogReaderReadsOnlyWhatHasChanged(t *testing.T) {
 	})
 }
 
-func TestBusyServerNoticesAnIdleTwin(t *testing.T) {
-	const beats = int(archive.HeartbeatEvery / archive.HeartbeatGap)
-	for phase := range beats {
-		synctest.Test(t, func(t *testing.T) {
-			s, lives := storetest.NewMemoryStore(), false
-			busy, idle := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1}), archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
-			for i := range 5 * beats {
-				lives, _ = busy.CheckTwin(t.Context())
-				beatOnce(t, busy, heartbeatEntriesOf(1))
-				if i%beats == phase {
-					beatOnce(t, idle, heartbeatEntriesOf(1))
-				}
-				time.Sleep(archive.HeartbeatGap)
-			}
-			if !lives {
-				t.Errorf("the twin is missed in phase %d", phase)
-			}
-		})
+// Every later version must read the heartbeat in testdata/heartbeat-boot1.txt, which has keys that only 0.6.0 uses.
+func TestHeartbeatOfRelease060IsRead(t *testing.T) {
+	s := storetest.LoadFixture(t, "testdata/heartbeat-boot1.txt")
+	if got := newsOf(t, archive.NewHeartbeats(), s, nil, modeltest.Numbered(0)); !got.Seen.Equal(modeltest.Noon) {
+		t.Errorf("got %+v", got)
 	}
 }
 
-func TestAssumedTwinEndsOnlyWhileTheStoreIsRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := archive.NewHeartbeatWriter(storetest.NewMemoryStore(), nil, record.Incarnation{1})
-		w.AssumeTwin()
-		time.Sleep(time.Hour) // counts as two minutes
-		for i := range 5 {
-			if lives, gone := w.CheckTwin(t.Context()); lives != (i < 3) || gone != (i == 3) {
-				t.Errorf("minute %d: lives is %t, and gone is %t", i, lives, gone)
-			}
-			time.Sleep(time.Minute)
-		}
-	})
-}
-
-// Heartbeats show a twin only if they were both made and read more than two minutes apart.
-func TestDelayedHeartbeatsAreNoTwin(t *testing.T) {
-	const limit = 2 * time.Minute
-	for _, c := range []struct {
-		made, read time.Duration
-		want       bool
-	}{
-		{time.Hour, limit, false}, // the clock of the ended process had jumped
-		{limit, 2 * limit, false},
-		{limit + 1, limit + 1, true},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			s, began := storetest.NewMemoryStore(), time.Now()
-			other, w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1}), archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
-			for i, made := range []time.Duration{0, c.made} {
-				beatOnce(t, w, heartbeatEntriesOf(1))
-				if err := other.Put(t.Context(), began.Add(made), heartbeatEntriesOf(1)); err != nil {
-					t.Fatal(err)
-				}
-				if lives, gone := w.CheckTwin(t.Context()); lives != (c.want && i == 1) || gone {
-					t.Errorf("%+v, heartbeat %d: lives is %t, and gone is %t", c, i, lives, gone)
-				}
-				time.Sleep(c.read)
-			}
-		})
+func TestHeartbeatLetsTheClonesOfRelease060Share(t *testing.T) {
+	s := storetest.NewMemoryStore()
+	w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
+	if err := w.Put(t.Context(), modeltest.Noon, heartbeatEntriesOf(1)); err != nil {
+		t.Fatal(err)
 	}
-}
-
-func TestReportOfATwinLastsUntilItIsWithdrawnOrOld(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, h := storetest.NewMemoryStore(), archive.NewHeartbeats()
-		aware, unaware := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1}), archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
-		aware.AssumeTwin()
-		for _, writers := range [][2]*archive.HeartbeatWriter{{aware, unaware}, {aware, aware}} {
-			for minute := range 6 {
-				w := writers[min(minute, 1)]
-				if w == aware && minute > 0 {
-					w.CheckTwin(t.Context())
-				}
-				beatOnce(t, w, heartbeatEntriesOf(1))
-				if got := newsOf(t, h, s, nil, modeltest.Numbered(0)).Twin; got != (minute < 5) || h.Of(modeltest.Numbered(1)).Twin {
-					t.Errorf("minute %d: got %t, or a report about another volume", minute, got)
-				}
-				time.Sleep(time.Minute)
-			}
-			aware.AssumeTwin()
-		}
-	})
-}
-
-// Every later version must read the heartbeat in testdata/heartbeat-boot1.txt.
-func TestStoredBootAndTwinAreRead(t *testing.T) {
-	const file, boot = "testdata/heartbeat-boot1.txt", "5f0c1d52-7a3e-4b19-9c64-0e8d2b7a41f3"
-	if *writeGolden {
-		s := storetest.NewMemoryStore()
-		w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
-		w.Boot = boot
-		w.AssumeTwin()
-		if err := w.Put(t.Context(), modeltest.Noon, heartbeatEntriesOf(1)); err != nil {
-			t.Fatal(err)
-		}
-		saveFixture(t, file, s)
-	}
-	s := storetest.LoadFixture(t, file)
-	for own, want := range map[string]bool{boot: false, "another": true} {
-		w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
-		w.Boot = own
-		var watch archive.BootWatch
-		if err := w.WatchBoot(t.Context(), modeltest.Noon, &watch); err != nil || watch.Waits() != want {
-			t.Errorf("in the boot %s: got %+v, %v", own, watch, err)
-		}
-	}
-	h := archive.NewHeartbeats()
-	newsOf(t, h, s, nil, modeltest.Numbered(0))
-	if got := h.Current(); len(got) != 1 || !got[0].Twin {
-		t.Errorf("got %+v, want one heartbeat that reports a twin", got)
+	if stored := s.Objects["heartbeats/"+w.Name()]; !bytes.Contains(stored, []byte(`"always_new":true`)) {
+		t.Errorf("got %q", stored)
 	}
 }

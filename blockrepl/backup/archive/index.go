@@ -14,7 +14,7 @@ import (
 // index; and reads, verifies and prunes indexes. Goes to: restore/view_open.go.
 //
 // Nothing depends on an index, because a summary can be computed from its segment again. A sender that crashes loses the
-// summaries that it had gathered, and a server of 0.4.0 stores none. A reader then downloads those segments.
+// summaries that it had gathered, and an archive of 0.4.0 has none. A reader then downloads those segments.
 //
 // The content of an index, little-endian:
 //
@@ -157,23 +157,6 @@ func decodeIndex(b []byte) (map[LogSegment]Summary, error) {
 		summaries[p] = s
 	}
 	return summaries, d.err
-}
-
-// PruneIndexes removes the indexes that describe no record after low.
-func (a *Archive) PruneIndexes(ctx context.Context, low record.Seq, remove func(dir, name string) error) error {
-	list, err := ListParsed(ctx, a, objstore.IndexDir, ParseIndex)
-	if err != nil {
-		return err
-	}
-	for _, n := range list {
-		if n.To > low {
-			continue
-		}
-		if err := remove(objstore.IndexDir, n.name()); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // verifyIndexes reads the indexes of ascending log segments, and adds the damaged ones to c.

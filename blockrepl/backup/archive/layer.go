@@ -43,6 +43,8 @@ type Layer struct {
 	// Departure lists the extents in which the volume may differ from the source volume that it followed as a standby.
 	// It is set only in the first layer that is stored after the standby's activation.
 	Departure *Departure `json:"departure,omitempty"`
+
+	chunks []Chunk // replaces the index in the only layer of a base of version 1
 }
 
 // SameContent reports whether two layers hold the same blocks. == would compare the addresses of their Departures.
@@ -67,7 +69,7 @@ type PackRun struct {
 
 // chunkPack returns the pack of a whole chunk, in a volume of size bytes.
 func chunkPack(c Chunk, size int64) *Pack {
-	x := ChunkExtent(c.index, size)
+	x := ChunkExtent(c.Index, size)
 	p := &Pack{Sum: c.Sum, Bytes: x.Len()}
 	p.Runs = []PackRun{{Extent: x, pack: p}}
 	return p
@@ -214,15 +216,6 @@ func readLayerIndex[T any](ctx context.Context, a *Archive, sum Sum, decode func
 	return v, nil
 }
 
-// objectsOf lists all objects of a layer.
-func (a *Archive) objectsOf(ctx context.Context, l Layer) ([]Sum, error) {
-	sums, err := readLayerIndex(ctx, a, l.Objects, decodeSums)
-	if err != nil {
-		return nil, err
-	}
-	return append(sums, l.Objects), nil
-}
-
 // ChunksOfLayer lists the data objects of a layer, without the objects of its index. It returns nil if the index cannot
 // be read.
 func (a *Archive) ChunksOfLayer(ctx context.Context, l Layer) []Sum {
@@ -239,57 +232,4 @@ func (a *Archive) ChunksOfLayer(ctx context.Context, l Layer) []Sum {
 		isIndex[page.sum] = true
 	}
 	return slices.DeleteFunc(sums, func(sum Sum) bool { return isIndex[sum] })
-}
-
-// ObjectsToKeep is objectsOf, but reads the layer's pages if its list of objects is lost. Otherwise no chunk could be
-// deleted until the last base with that layer has expired.
-func (a *Archive) ObjectsToKeep(ctx context.Context, l Layer) ([]Sum, error) {
-	sums, err := a.objectsOf(ctx, l)
-	if !IsDamage(ColdAsLost(err)) {
-		return sums, err
-	}
-	r := &BaseReader{Archive: a}
-	pages, err := r.directory(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	sums = []Sum{l.Objects, l.Directory}
-	err = objstore.Prefetch(ctx, pages, r.page, func(ref PageRef, runs []PackRun) error {
-		sums = append(sums, ref.sum)
-		for _, x := range runs {
-			if !x.Zero && x.pack.Sum != sums[len(sums)-1] {
-				sums = append(sums, x.pack.Sum)
-			}
-		}
-		return nil
-	})
-	return sums, err
-}
-
-// NewObjectsOf returns the chunks of a base that are not in seen, and adds them to seen. It does not read a layer whose
-// list of objects is in seen.
-func (a *Archive) NewObjectsOf(ctx context.Context, name BaseName, seen map[Sum]bool) (fresh []Sum, err error) {
-	b, err := a.Base(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	var all []Sum
-	for _, c := range b.Chunks {
-		all = append(all, c.Sum)
-	}
-	layers := slices.DeleteFunc(b.Layers, func(l Layer) bool { return seen[l.Objects] })
-	err = objstore.Prefetch(ctx, layers, a.ObjectsToKeep, func(_ Layer, sums []Sum) error {
-		all = append(all, sums...)
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	for _, sum := range all {
-		if !seen[sum] {
-			seen[sum] = true
-			fresh = append(fresh, sum)
-		}
-	}
-	return fresh, nil
 }

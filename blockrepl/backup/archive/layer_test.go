@@ -233,54 +233,12 @@ func TestLongChainsOfBasesMatchTheVolume(t *testing.T) {
 	}
 }
 
-func TestBasesStayReadableFor040WhileAMemberRunsIt(t *testing.T) {
-	w, m := modeltest.FilledWorld(t, 8, modeltest.ImageSize, true)
-	frameOf := func(b *archive.Base) byte {
-		return m.Objects[objstore.Join(w.Up[0].Archive.Dir(objstore.BasesDir), b.ObjectName())][3]
-	}
-	w.Version1 = true
-	w.VolumeSize += archive.BlockBytes // the last chunk grows
-	w.Add(record.NewResize(w.VolumeSize))
-	w.Put(0, archive.BlockBytes)
-	w.BytesRead = 0
-	if b := w.NextBase(retention.Keep{}); frameOf(b) != 1 || b.Version != 1 || len(b.Chunks) != 3 || w.BytesRead > archive.ChunkBytes+archive.BlockBytes {
-		t.Errorf("got %+v, after reading %d bytes", b, w.BytesRead)
-	}
-	w.Newest()
-	w.Version1 = false
-	w.Put(0, archive.BlockBytes)
-	if b := w.NextBase(retention.Keep{}); frameOf(b) != 2 {
-		t.Errorf("a base with layers has format version %d, which 0.4.0 would read", frameOf(b))
-	}
-	w.Version1 = true // the member was down during the last base
-	w.Put(archive.BlockBytes, archive.BlockBytes)
-	if b := w.NextBase(retention.Keep{}); frameOf(b) != 1 || b.Version != 1 {
-		t.Errorf("after a base with layers, 0.4.0 gets one of format version %d", frameOf(b))
-	}
-	w.Newest()
-}
-
 // Every later version must read the archive in testdata/layers2.txt. Its second base adds a block and a hole to a base of version 1.
 func TestBaseOfVersion2IsRead(t *testing.T) {
 	const file = "testdata/layers2.txt"
 	key := archive.Key(bytes.Repeat([]byte{2}, archive.KeyBytes))
 	want := make([]byte, modeltest.ImageSize)
 	copy(want, bytes.Repeat([]byte("old."), archive.BlockBytes))
-	if *writeGolden {
-		m := storetest.NewMemoryStore()
-		w := modeltest.NewWorld(t, 1, key, m)
-		w.Busy = 0
-		w.Version1 = true
-		w.Add(record.NewWrite(0, bytes.Clone(want[:4*archive.BlockBytes])))
-		w.Writes(0)
-		w.NextBase(retention.Keep{})
-		w.Version1 = false
-		w.Add(record.NewTrim(archive.BlockBytes, archive.BlockBytes))
-		w.Add(record.NewWrite(archive.ChunkBytes, bytes.Repeat([]byte("new."), 128)))
-		w.Writes(0)
-		w.NextBase(retention.Keep{})
-		saveFixture(t, file, m)
-	}
 	clear(want[archive.BlockBytes : 2*archive.BlockBytes])
 	copy(want[archive.ChunkBytes:], bytes.Repeat([]byte("new."), 128))
 	a := &archive.Archive{Store: storetest.LoadFixture(t, file), Key: key, Volume: modeltest.VolumeID}

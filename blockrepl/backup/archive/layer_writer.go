@@ -28,7 +28,7 @@ func (u *uploads) put(ctx context.Context, p []byte, sealed func()) Sum {
 		return sum
 	}
 	again := u.present.isBad(sum)
-	u.Start(func() error { return u.a.putChunk(ctx, sum, p, again, sealed) })
+	u.Start(func() error { return u.a.PutChunk(ctx, sum, p, again, sealed) })
 	return sum
 }
 

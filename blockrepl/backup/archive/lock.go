@@ -24,8 +24,6 @@ import (
 const (
 	// LockFor is how long a lock lasts without renewal, in case its server has died.
 	LockFor = 3 * time.Minute
-	// lockLong applies to locks without a stated duration, which servers before 0.2.0 write and rarely renew.
-	lockLong = 30 * time.Minute
 	// lockEvery is the renewal interval. After lockLate without renewal, the holder must acquire the lock
 	// again.
 	lockEvery = 30 * time.Second
@@ -46,7 +44,7 @@ var ErrLocked = errors.New("another server has locked the archive while it makes
 type Lock struct {
 	a       *Archive
 	server  string
-	name    string // SERVER.RANDOM; servers before 0.2.0 use SERVER
+	name    string // SERVER.RANDOM
 	puts    int
 	renewed time.Time
 	// at and taken are the time when the lock was acquired: at by the store's clock, taken by the local one.
@@ -64,7 +62,7 @@ type Lock struct {
 
 type lockJSON struct {
 	Server  string `json:"server"`
-	Seconds int    `json:"seconds,omitempty"` // validity; 0 means lockLong
+	Seconds int    `json:"seconds,omitempty"` // LockFor; without it, release 0.6.0 respects the lock for 30 minutes
 	Deletes bool   `json:"deletes,omitempty"` // as Lock.deletes
 }
 
@@ -106,12 +104,9 @@ func (l *Lock) take(ctx context.Context) error {
 		if name == l.name {
 			continue
 		}
-		holds := false
-		if _, released := times[name+releasedSuffix]; !released && !strings.HasSuffix(name, releasedSuffix) {
-			holds, err = l.a.lockIsValid(ctx, name, own.Sub(times[name]))
-		}
+		_, released := times[name+releasedSuffix]
+		holds := !released && !strings.HasSuffix(name, releasedSuffix) && own.Sub(times[name]) < LockFor
 		switch server, _, _ := strings.Cut(name, "."); {
-		case err != nil:
 		case !holds:
 			ended = append(ended, name)
 		case server != l.server:
@@ -150,22 +145,6 @@ func (a *Archive) readLock(ctx context.Context, name string) (l lockJSON, err er
 		err = openJSON(a.Key, kindLock, name, b, &l)
 	}
 	return l, err
-}
-
-// lockIsValid reports whether a lock of the given age is valid. It reads the lock only if the age does not
-// decide.
-func (a *Archive) lockIsValid(ctx context.Context, name string, age time.Duration) (bool, error) {
-	if age < LockFor || age >= lockLong {
-		return age < LockFor, nil
-	}
-	l, err := a.readLock(ctx, name)
-	if errors.Is(err, objstore.ErrMissing) { // it was released meanwhile
-		return false, nil
-	}
-	if IsDamage(err) || err == nil && l.Seconds == 0 {
-		return true, nil
-	}
-	return age < time.Duration(l.Seconds)*time.Second, err
 }
 
 func (l *Lock) path() string { return objstore.Join(l.a.Dir(objstore.LocksDir), l.name) }
@@ -276,9 +255,8 @@ func (l *Lock) release(ctx context.Context, name string) error {
 	if err := l.a.Store.Delete(ctx, name); !objstore.IsRefusal(err) {
 		return err
 	}
-	// Release 0.4.0 takes the marker for a lock, so the marker says that it lasts for one second.
 	name += releasedSuffix
-	b, err := l.a.sealJSON(kindLock, name, lockJSON{Server: l.server, Seconds: 1})
+	b, err := l.a.sealJSON(kindLock, name, lockJSON{Server: l.server})
 	if err == nil {
 		err = l.a.Store.Put(ctx, name, b, true)
 	}

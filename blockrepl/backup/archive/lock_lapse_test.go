@@ -40,14 +40,14 @@ func TestPausedServerPublishesABaseOnlyIfItsChunksAreLeft(t *testing.T) {
 			w.Send(0, true)
 			c, err := w.Up[0].BeginCopy(ctx, nil)
 			if err == nil {
-				err = c.Run(ctx, w, archive.CopyOptions{Version1: true}, func() (record.Seq, error) { return w.Commit, nil })
+				err = c.Run(ctx, w, archive.CopyOptions{}, func() (record.Seq, error) { return w.Commit, nil })
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(archive.LockFor) // virtual time
 			if want != nil {
-				delete(m.Objects, c.Archive().ChunkName(c.Base().Chunks[0].Sum))
+				delete(m.Objects, c.Archive().ChunkName(c.Base().Layers[0].Objects))
 			}
 			if b, _, err := c.Finish(ctx, retention.Keep{}); !errors.Is(err, want) || (b == nil) != (want != nil) {
 				t.Errorf("got %v, %v; want %v", b, err, want)

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
-	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
 )
 
@@ -53,25 +51,5 @@ func TestOneServerAtATimeMakesABase(t *testing.T) {
 	b.SetRenewed(b.Renewed().Add(-archive.LockLate - 1))
 	if err := b.Renew(ctx); !errors.Is(err, archive.ErrLocked) {
 		t.Errorf("b, which slept, beside c: %v, want ErrLocked", err)
-	}
-	// Servers before 0.2.0 rarely renew their locks and state no duration.
-	m = storetest.NewMemoryStore()
-	a.Store = m
-	old, err := a.SealJSON(archive.KindLock, objstore.Join(a.Dir(objstore.LocksDir), "a"), archive.LockJSON{Server: "a"})
-	if err == nil {
-		err = m.Put(ctx, objstore.Join(a.Dir(objstore.LocksDir), "a"), old, false)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, age := range []time.Duration{0, archive.LockFor, archive.LockLong - time.Minute} {
-		m.Times[objstore.Join(a.Dir(objstore.LocksDir), "a")] = time.Now().Add(-age)
-		if _, err := a.Lock(ctx, "b"); !errors.Is(err, archive.ErrLocked) {
-			t.Errorf("b beside an old a that was heard %v ago: %v, want ErrLocked", age, err)
-		}
-	}
-	m.Times[objstore.Join(a.Dir(objstore.LocksDir), "a")] = time.Now().Add(-archive.LockLong)
-	if _, err := a.Lock(ctx, "b"); err != nil {
-		t.Errorf("b long after an old a had died: %v", err)
 	}
 }

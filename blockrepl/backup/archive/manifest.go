@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -31,17 +30,19 @@ type Manifest struct {
 	// Epochs lists the masterships that the cluster remembers. It determines which stored records still
 	// belong to the volume's history.
 	Epochs []Epoch `json:"epochs"`
-	// Abandonments excludes the stored records and bases that the volume has abandoned. A server of 0.5.0 drops the field.
+	// Abandonments excludes the stored records and bases that the volume has abandoned.
 	Abandonments Abandonments `json:"abandoned,omitempty"`
+	// Forked is set while a living master has stored another branch than that of Timelines. Epochs then exclude no branch.
+	Forked bool `json:"forked,omitempty"`
 	// Fills lists the ranges of records that rollbacks and other bulk writes made, whose states are not consistent,
-	// ascending. Only the list of backups uses it, because a server of 0.4.0 drops the field.
+	// ascending. Only the list of backups uses it, because a manifest of 0.4.0 lacks the field.
 	Fills []writers.Span `json:"fills,omitempty"`
-	// Break is the number of the volume's newest break (writers.Break), or 0. A server of 0.5.0 drops the field.
+	// Break is the number of the volume's newest break (writers.Break), or 0.
 	Break record.Seq `json:"break,omitempty"`
-	// Proof is the outcome of the comparisons with the volume. A server of 0.5.0 drops the field.
+	// Proof is the outcome of the comparisons with the volume.
 	Proof Proof `json:"proof,omitzero"`
 	// Rebuilt is the last archived number at the time when the manifest was rebuilt from the other objects, or 0. Proof and
-	// Abandonments may lack what was known until then. A server of 0.5.0 drops the field.
+	// Abandonments may lack what was known until then.
 	Rebuilt record.Seq `json:"rebuilt,omitempty"`
 }
 
@@ -234,12 +235,6 @@ func (h *Manifest) EpochAt(seq record.Seq) (epoch record.Epoch) {
 		}
 	}
 	return epoch
-}
-
-// LowestStart returns the lowest From of the bases. None of them needs a record up to that number. bases must not be
-// empty.
-func LowestStart(bases []BaseName) record.Seq {
-	return slices.MinFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.From.Seq, b.From.Seq) }).From.Seq
 }
 
 // Forget drops the timelines that end before all bases.

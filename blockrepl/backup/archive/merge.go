@@ -33,9 +33,6 @@ type copyPlan struct {
 	changed   *BlockSet // the blocks to read; nil for all
 	below     []Layer   // the layers inherited from the parent base
 	inherited int64     // a lower bound of the data in below that stays visible, in bytes
-
-	version1 bool
-	chunks   []Chunk // inherited by a base of version 1
 }
 
 // extents yields what has to be read of a volume of size bytes.
@@ -45,10 +42,6 @@ func (p *copyPlan) extents(size int64) iter.Seq[record.Extent] {
 	}
 	return p.changed.Extents()
 }
-
-// isResumable reports whether the base (full backup) can save its progress for a later attempt. A base of version 1
-// that inherits chunks from an earlier base cannot, because the later attempt may inherit other chunks.
-func (p *copyPlan) isResumable() bool { return !p.version1 || p.changed == nil }
 
 // layersToKeep returns how many of the parent's layers stay below a new layer of size bytes. At layersMax, the newest
 // layers must be merged into the new one. It merges as many as give the fewest bytes to store per square of the number
@@ -89,12 +82,10 @@ func (k *chunker) makePlan(ctx context.Context) (plan copyPlan, err error) {
 	}
 	p = k.o.Mending.distrust(p)
 	switch {
-	case p == nil, k.o.Version1 && p.Version == layeredVersion: // a base of version 1 cannot inherit layers
-		return copyPlan{version1: k.o.Version1}, nil
+	case p == nil:
+		return copyPlan{}, nil
 	case p.Version == layeredVersion:
 		plan, err = k.planLayers(ctx, p, p.Layers)
-	case k.o.Version1:
-		return k.planChunks(p), nil
 	default:
 		var layers []Layer
 		if layers, err = k.convert(ctx, p); err == nil {
@@ -200,59 +191,4 @@ func (k *chunker) addExtents(ctx context.Context, p *parent, layers []Layer) err
 		}
 	}
 	return nil
-}
-
-// convert builds a layer from the chunks of a parent base of version 1, without reading them. A chunk that the store
-// has lost counts as changed.
-func (k *chunker) convert(ctx context.Context, p *parent) ([]Layer, error) {
-	w := layerWriter{up: k.up}
-	l := Layer{Number: p.number}
-	for _, c := range p.Chunks {
-		whole := chunkPack(c, p.Size)
-		if !k.o.present.has(c.Sum) {
-			p.changed.Add(whole.extent())
-			continue
-		}
-		l.Data += whole.Bytes
-		if err := w.add(ctx, whole); err != nil {
-			return nil, err
-		}
-	}
-	slices.SortFunc(w.objects, compareSums)
-	err := k.a.Store.List(ctx, k.a.Dir(objstore.ChunksDir), "", func(o objstore.Object) error {
-		if sum, ok := ParseSum(o.Name); ok && contains(w.objects, sum) {
-			l.Cost += o.Bytes
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	return w.finish(ctx, nil, l)
-}
-
-// planChunks plans a base of version 1, which inherits the unchanged chunks of a parent of that version.
-func (k *chunker) planChunks(p *parent) copyPlan {
-	plan := copyPlan{version1: true, changed: NewBlockSet(k.size)}
-	touched := map[int64]bool{}
-	touch := func(index int64) {
-		if !touched[index] {
-			touched[index] = true
-			plan.changed.Add(ChunkExtent(index, k.size))
-		}
-	}
-	for x := range p.changed.Extents() {
-		for index := x.Lo / ChunkBytes; index*ChunkBytes < x.Hi; index++ {
-			touch(index)
-		}
-	}
-	for _, c := range p.Chunks {
-		if !k.o.present.has(c.Sum) || ChunkExtent(c.index, p.Size) != ChunkExtent(c.index, k.size) {
-			touch(c.index)
-		}
-		if !touched[c.index] {
-			plan.chunks = append(plan.chunks, c)
-		}
-	}
-	return plan
 }

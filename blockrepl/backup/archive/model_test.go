@@ -26,7 +26,7 @@ func upload(w *modeltest.World) {
 	if u.Refresh(ctx) != nil {
 		return
 	}
-	if _, err := u.Send(ctx); errors.Is(err, archive.ErrNewer) {
+	if _, err := u.Send(ctx); isFork(err) || errors.Is(err, archive.ErrNoMaster) {
 		w.T.Fatal(err)
 	}
 	switch w.Clock % 8 { // these parts are too few to get an index by themselves

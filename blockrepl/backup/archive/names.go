@@ -106,8 +106,7 @@ func ParseSum(name string) (s Sum, ok bool) {
 func (b BaseName) SnapshotNumber() record.Seq { return record.Seq(b.At.Sum) }
 
 // BaseName returns the name of the snapshot's own base, which is stored among the volume's other bases. The name has
-// the highest possible record number and time, so that release 0.3.0 never restores from the base, and prunes neither
-// it nor its chunks.
+// the highest possible record number and time, which no other base can have.
 func (s Snapshot) BaseName() BaseName {
 	return BaseName{At: record.Pos{Seq: math.MaxUint64, Sum: uint64(s.Number)}, From: record.Pos{Seq: math.MaxUint64 - 1, Sum: uint64(s.Time.UnixNano())}, Time: math.MaxInt64}
 }

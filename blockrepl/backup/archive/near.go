@@ -70,7 +70,7 @@ func (a *Archive) listNear(ctx context.Context, inv *Inventory) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if len(bases) > 0 && inv.Manifest.Abandonments.MayInclude(bases[0].At.Seq) { // the order of the bases may mislead
+	if inv.Manifest.Forked || len(bases) > 0 && inv.Manifest.Abandonments.MayInclude(bases[0].At.Seq) { // the order of the bases may mislead
 		return false, nil
 	}
 	i, ok := a.near.around(bases, time.Now())

@@ -68,18 +68,6 @@ func (u *Uploader) Agrees() bool {
 	return end.Seq <= u.Journal.Committed() && end == u.locate(end.Pos)
 }
 
-// Lacks returns the checksum of the archive's last record as of the last Refresh if that record is outside this server's
-// history, or else 0. It is safe for concurrent use.
-func (u *Uploader) Lacks() uint64 {
-	u.mu.Lock()
-	end, foreign := u.foreignEnd, u.foreign
-	u.mu.Unlock()
-	if !foreign || u.has(end) {
-		return 0
-	}
-	return end.Sum
-}
-
 // EndsOutside reports whether the newest record that a reader finds in the store is outside the journal's history. In
 // contrast to Uploader.Agrees, it relies on nothing that the server remembers. IsDamage is true of the error if the
 // manifest is missing, cold or damaged.

@@ -72,25 +72,11 @@ func (u *Uploader) HeartbeatEntry(d *Description) HeartbeatEntry {
 	return n
 }
 
-// Advance moves the end of the newest timeline to where the sending server says it is, which saves a Refresh. It
-// returns false, and changes nothing, unless theirs is the timeline that this server knows and ends with a record of
-// this server's journal.
-func (u *Uploader) Advance(theirs Timeline) bool {
-	own, seen := u.Timeline()
-	if !seen || len(u.manifest.Timelines) == 0 || own.From.Pos != theirs.From.Pos {
-		return false
-	}
-	if theirs.To.Seq <= own.To.Seq {
-		return theirs.To.Pos == own.To.Pos
-	}
-	if at, err := u.Journal.TimedPos(theirs.To.Seq); err != nil || at.Pos != theirs.To.Pos {
-		return false
-	}
-	u.manifest.Timelines[len(u.manifest.Timelines)-1].To = theirs.To
-	end := u.locate(theirs.To.Pos)
+// Follow adopts what the sender knows of the archive's end, on a server that does not read the store. It is safe for
+// concurrent use.
+func (u *Uploader) Follow(timeline Timeline, foreign bool) {
+	end := u.locate(timeline.To.Pos)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.timeline.To = theirs.To
-	u.end = end
-	return true
+	u.timeline, u.end, u.foreign, u.seen = timeline, end, foreign, true
 }

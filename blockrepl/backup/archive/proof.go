@@ -163,7 +163,7 @@ func (h *Manifest) UnjudgedBreak() record.Seq {
 }
 
 // ErrUnproven means that a standby has nothing to compare itself with.
-var ErrUnproven = errors.New("the source's servers have yet to prove their newest base (full backup); servers before release 0.6.0 never do")
+var ErrUnproven = errors.New("the source's servers have yet to prove their newest base (full backup)")
 
 // Proof returns the newest proof that this server knows. Proof, AdoptProof and ChangeProof are safe for concurrent use.
 func (u *Uploader) Proof() *Proof {

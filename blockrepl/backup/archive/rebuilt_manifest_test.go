@@ -64,6 +64,9 @@ func TestRebuiltManifestListsTheAbandonedChain(t *testing.T) {
 		}
 		m.Cold = map[string]bool{w.Up[1].Archive.ManifestName(): true}
 		w.Send(1, false)
+		wantFork(w, lost.At, w.Last())
+		time.Sleep(archive.QuietFor)
+		w.Send(1, false)
 		if got := w.Up[1].StoredManifest().Abandonments; !got.Has(lost.At) {
 			t.Errorf("got %v, want %v", got, lost.At)
 		}

@@ -42,7 +42,6 @@ type SnapshotCopy struct {
 	// The differences to the present are not enough, because a base in between may hold a change that was undone later.
 	Afterwards Changes
 
-	Version1 bool // write the old format of a base, which release 0.4.0 can read
 	Progress func(off int64)
 	Mending  *Mending
 }
@@ -56,7 +55,7 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 	}
 	defer func() { err = errors.Join(err, lock.Release(ctx)) }()
 	patient := a.WithLongRetries()
-	o := CopyOptions{Progress: c.Progress, Version1: c.Version1, Mending: c.Mending, number: c.Number}
+	o := CopyOptions{Progress: c.Progress, Mending: c.Mending, number: c.Number}
 	o.findParent = func(ctx context.Context, size int64) (*parent, error) {
 		return c.findParent(ctx, patient, size)
 	}

@@ -44,7 +44,7 @@ type Journal interface {
 // ErrTrimmed means that no server has the records any longer.
 var ErrTrimmed = errors.New("no server has these records any more, so they cannot be uploaded to the archive")
 
-// Uploader sends a volume's records to its archive. Only End, Timeline, Agrees, ForkedBefore and HeartbeatEntry are
+// Uploader sends a volume's records to its archive. Only End, Timeline, Agrees, Disowned and HeartbeatEntry are
 // safe for concurrent use.
 type Uploader struct {
 	Archive *Archive
@@ -59,46 +59,45 @@ type Uploader struct {
 	LastBreak func() record.Seq
 	// Activation, if set, returns when the volume was activated as a standby, or nil if it is no activated standby.
 	Activation func() *Activation
-	// Veto, if set, returns why no archived record may be abandoned at present, or nil.
-	Veto func() error
-	// Doubt, if set, returns why a newer epoch does not yet show that the writer of the records after common is gone, or nil.
-	Doubt func(ctx context.Context, common record.Seq) error
+	// Masterless is set while no working master vouches for the journal's history. Send then changes nothing about a fork.
+	Masterless bool
+	// Overruled is the epoch through which the operator has given up all other branches; see roster.Roster.Overruled.
+	Overruled record.Epoch
 	// OnSegment, if set, is called in order for each log segment that Send has appended, with the size of its object.
 	OnSegment func(segment LogSegment, bytes int64)
 
-	manifest  *Manifest // reconciled with the stored segments; nil before the first Refresh
-	stored    *Manifest // as stored; nil if the store has none
-	object    []byte    // encoding of stored
-	tag       string    // the store's tag for object
-	objectAt  time.Time // when object was last read or written
-	abandoned DeadEnds
-	revised   Abandonments        // the list that reviseAbandoned has last found correct
-	bridged   map[record.Pos]bool // the starts of the timelines whose preceding gaps bridge has examined
-	breaks    int                 // counts the timelines that were begun or truncated; a base in progress fails if it changes
-	newer     newer
-	indexer   indexer
-	sums      recordSums
-	emptied   bool      // the volume has vanished from the store
-	lacking   time.Time // start of the wait for an unreachable peer that may have missing records
+	manifest *Manifest // reconciled with the stored segments; nil before the first Refresh
+	stored   *Manifest // as stored; nil if the store has none
+	object   []byte    // encoding of stored
+	tag      string    // the store's tag for object
+	untagged bool      // the store has a manifest that cannot be read, and so has no tag
+	deadEnds DeadEnds
+	examined DeadEnds            // the deadEnds at the last search for a fork
+	revised  Abandonments        // the list that reviveOwn has last found correct
+	bridged  map[record.Pos]bool // the starts of the timelines whose preceding gaps bridge has examined
+	breaks   int                 // counts the timelines that were begun or truncated; a base in progress fails if it changes
+	spent    record.Epoch        // the last Overruled for which a stored manifest has abandoned a branch
+	quiet    quiet
+	indexer  indexer
+	sums     recordSums
+	emptied  bool      // the volume has vanished from the store
+	lacking  time.Time // start of the wait for an unreachable peer that may have missing records
 	// smallUntil is the time until which no large log segment is sent, because the store has refused one.
 	smallUntil time.Time
-	fork       atomic.Pointer[fork]     // nil unless the checksums have shown a fork before the archive's present end
-	strayEnd   atomic.Pointer[TimedPos] // set by GiveUp, until restores no longer end there
+	split      atomic.Pointer[split] // nil unless the checksums have shown a fork before the archive's present end
+	open       atomic.Pointer[Fork]  // see OpenFork
+	suspects   atomic.Bool           // see SuspectFork
 
-	mu         sync.Mutex      // guards the fields below
-	timeline   Timeline        // the archive's newest timeline; zero if foreign is set
-	end        epochs.Position // the end of timeline
-	foreign    bool            // the archive ends with a record that is not in this server's history
-	foreignEnd record.Pos      // the archive's last record, while foreign is set
-	seen       bool
-	own        progress
-	proof      Proof
+	mu       sync.Mutex      // guards the fields below
+	timeline Timeline        // the archive's newest timeline; zero if foreign is set
+	end      epochs.Position // the end of timeline
+	foreign  bool            // the archive ends with a record that is not in this server's history
+	seen     bool
+	own      progress
+	proof    Proof
 }
 
 const (
-	// newerFor is how long the records of a newer, diverging master must stop growing before its servers are presumed
-	// gone.
-	newerFor = 10 * time.Minute
 	// manifestEvery is how often a manifest is rewritten merely to advance its end, if the store may keep versions.
 	// Some stores allow only 10,000 versions of an object.
 	manifestEvery = 6 * time.Hour
@@ -108,85 +107,77 @@ const (
 	lackingFor = 5 * time.Minute
 )
 
-// ErrNewer means that a newer mastership with a different history writes to the archive.
-var ErrNewer = errors.New("a newer master of this volume, whose history of writes differs from this server's, writes to this archive")
-
-// Refresh reads from the store where the archive ends.
+// Refresh reads from the store where the archive ends. If it fails, an open fork is only suspected, so that the status shows
+// the failure, and another server takes over.
 func (u *Uploader) Refresh(ctx context.Context) error {
-	object, tag, err := u.loadManifest(ctx)
-	h := new(Manifest)
-	switch {
-	case errors.Is(err, objstore.ErrMissing):
-		object = nil
-		tag = ""
-		err = nil
-		u.stored = nil
-	case err == nil && u.manifest != nil && bytes.Equal(object, u.object):
+	err := u.refresh(ctx)
+	if err != nil && u.OpenFork() != nil {
+		u.SuspectFork()
+		u.open.Store(nil)
+	}
+	return err
+}
+
+func (u *Uploader) refresh(ctx context.Context) error {
+	object, tag, err := u.Archive.withoutCold().Store.Load(ctx, u.Archive.ManifestName(), objstore.ManifestBytes+1024)
+	u.untagged = errors.Is(err, objstore.ErrCorrupt)
+	var h *Manifest
+	if err == nil && u.stored != nil && bytes.Equal(object, u.object) {
 		h = u.manifest.clone() // includes the records sent since the manifest was written
-	case err == nil:
-		h, err = u.Archive.openManifest(object)
-		if errors.Is(err, objstore.ErrCorrupt) { // the segments suffice to rebuild the manifest
-			h = new(Manifest)
-			err = nil
+	} else if err == nil {
+		if h, err = u.Archive.openManifest(object); err == nil {
+			u.stored = h.clone()
 		}
-		if err != nil {
-			return err
-		}
-		u.stored = h.clone()
 	}
-	if err == nil && u.manifest != nil && len(h.Abandonments) == 0 { // the manifest was lost, or a server of 0.5.0 wrote it
-		h.Abandonments = u.manifest.Abandonments
+	if errors.Is(err, objstore.ErrMissing) || errors.Is(err, objstore.ErrCorrupt) {
+		u.stored = nil
+		h, err = u.manifestFromNames(ctx)
 	}
-	lost := err == nil && len(h.Timelines) == 0
 	if err == nil {
-		u.recall(h)
 		err = u.bridge(ctx, h)
 	}
 	if err != nil {
 		return err
 	}
-	if len(h.Timelines) == 0 || u.Archive.Store.MayKeepVersions() {
+	if len(h.Timelines) > 0 && (u.stored == nil || u.Archive.Store.MayKeepVersions()) {
 		if err := u.extend(ctx, h, len(h.Timelines)-1); err != nil {
 			return err
 		}
 	}
-	if lost && len(h.Timelines) > 0 && u.manifest == nil {
-		h.Rebuilt = h.End().Seq
-	}
 	u.emptied = u.manifest != nil && len(u.manifest.Timelines) > 0 && len(h.Timelines) == 0
 	u.object = object
-	u.objectAt = time.Now()
 	u.tag = tag
 	u.take(h)
 	return nil
 }
 
-// extend adds to h the log segments stored after the timeline with the given index, or all segments if the index is -1.
+// extend adds to h the log segments stored after the timeline with the given index.
 func (u *Uploader) extend(ctx context.Context, h *Manifest, timeline int) error {
-	above := record.Seq(0)
-	if timeline >= 0 {
-		above = h.Timelines[timeline].To.Seq
-	}
-	segments, err := u.Archive.Segments(ctx, above)
+	segments, err := u.Archive.Segments(ctx, h.Timelines[timeline].To.Seq)
 	if err != nil {
 		return err
 	}
-	if u.abandoned == nil {
-		u.abandoned = DeadEnds{}
+	if u.deadEnds == nil {
+		u.deadEnds = DeadEnds{}
 	}
-	return u.Archive.withoutCold().reconcile(ctx, h, segments, u.abandoned)
+	return u.Archive.withoutCold().reconcile(ctx, h, segments, u.deadEnds)
 }
 
 func (u *Uploader) take(h *Manifest) {
 	u.manifest = h
 	u.AdoptProof(&h.Proof)
-	if f := u.fork.Load(); f != nil && (len(h.Timelines) == 0 || f.end != h.End().Pos) {
-		u.fork.Store(nil)
+	if s := u.split.Load(); s != nil && (len(h.Timelines) == 0 || s.end != h.End().Pos) {
+		u.split.Store(nil)
 	}
 	var timeline Timeline
 	foreign := len(h.Timelines) > 0 && u.isForeign(h)
 	if len(h.Timelines) > 0 && !foreign {
 		timeline = h.Timelines[len(h.Timelines)-1]
+	}
+	if h.Forked {
+		u.SuspectFork()
+	} else if !foreign {
+		u.open.Store(nil)
 	}
 	end := u.locate(timeline.To.Pos)
 	u.mu.Lock()
@@ -195,15 +186,17 @@ func (u *Uploader) take(h *Manifest) {
 	u.timeline = timeline
 	u.end = end
 	u.foreign = foreign
-	if foreign {
-		u.foreignEnd = h.End().Pos
-	}
 	u.own.end = timeline.To.Seq
 	u.own.head = u.stored.Digest()
 }
 
 // IsCurrent reports whether the manifest last read or written has the volume's present name.
-func (u *Uploader) IsCurrent() bool { return u.manifest != nil && u.manifest.Name == u.About().Name }
+func (u *Uploader) IsCurrent() bool { return u.stored != nil && u.stored.Name == u.About().Name }
+
+// LacksManifest reports whether the last Refresh has found records or bases, but no manifest.
+func (u *Uploader) LacksManifest() bool {
+	return u.stored == nil && u.manifest != nil && len(u.manifest.Timelines) > 0
+}
 
 // End returns the last record known to be archived, which is zero if the archive is empty or ends in another history.
 // It returns false before the first successful Refresh.
@@ -255,17 +248,24 @@ func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
 
 func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 	h := u.manifest.clone()
-	abandoned, err := u.abandonStray(ctx, h)
-	if err != nil {
-		return "", err
-	}
 	if gap, err = u.join(ctx, h); err != nil {
 		return "", err
 	}
-	gap = cmp.Or(abandoned, gap)
+	overruled := false
+	if !u.isForeign(h) {
+		if overruled, err = u.settleFork(ctx, h); err != nil {
+			return "", err
+		}
+	}
 	to := u.Journal.Committed()
 	if err := u.write(ctx, h); err != nil {
 		return gap, err
+	}
+	if overruled {
+		u.spent = u.Overruled
+	}
+	if !h.Forked { // a branch that its own side revives must again be quiet for the whole time
+		u.quiet = quiet{}
 	}
 	if err := u.sendSegments(ctx, h, to); err != nil {
 		return gap, err
@@ -298,16 +298,22 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 	if u.stored != nil && !u.outdated(h) {
 		return nil
 	}
+	return u.store(ctx, h)
+}
+
+func (u *Uploader) store(ctx context.Context, h *Manifest) error {
 	object, err := u.Archive.SealManifest(h)
 	if err != nil {
 		return err
+	}
+	if u.untagged { // Refresh then reads the tag
+		return cmp.Or(u.Archive.Store.Put(ctx, u.Archive.ManifestName(), object, false), objstore.ErrExists)
 	}
 	tag, err := u.Archive.Store.Swap(ctx, u.Archive.ManifestName(), object, u.tag)
 	if err != nil {
 		return err
 	}
 	u.object = object
-	u.objectAt = time.Now()
 	u.stored = h.clone()
 	u.tag = tag
 	u.take(h.clone())
@@ -319,7 +325,7 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 func (u *Uploader) outdated(h *Manifest) bool {
 	s := u.stored
 	last := len(h.Timelines) - 1
-	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) || s.Proof.Serial != h.Proof.Serial || s.Break != h.Break ||
+	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) || s.Proof.Serial != h.Proof.Serial || s.Break != h.Break || s.Forked != h.Forked ||
 		!slices.Equal(s.Epochs, h.Epochs) || !slices.Equal(s.Abandonments, h.Abandonments) || len(s.Timelines) != len(h.Timelines) ||
 		!slices.Equal(s.Timelines[:last], h.Timelines[:last]) || s.Timelines[last].From != h.Timelines[last].From {
 		return true
@@ -337,8 +343,8 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 		}
 		return gap, u.begin(h, now)
 	}
-	if err := u.reviseAbandoned(ctx, h); err != nil {
-		return "", err
+	if !u.Masterless {
+		u.reviveOwn(h)
 	}
 	if !u.disowns(h.End().Pos) && u.continues(h, now, u.Journal.Records) {
 		u.lacking = time.Time{}
@@ -347,17 +353,11 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 	if err := u.extend(ctx, h, 0); err != nil { // the manifest may lag behind the segments
 		return "", err
 	}
-	if common, diverged, err := u.findFork(ctx, h); err != nil {
+	if common, diverged, err := u.findSplit(ctx, h); err != nil {
 		return "", err
 	} else if diverged {
-		if err := u.veto(); err != nil {
-			return "", err
-		}
-		if err := u.mayCut(ctx, h, common); err != nil {
-			return "", err
-		}
-		gap = wentBack(common, h.End().Seq)
-		if err := u.goBack(ctx, h, common); err != nil {
+		gap = fmt.Sprintf("the volume went back to record number %d, and the archive had %d", common, h.End().Seq)
+		if err := u.leaveBranch(ctx, h, common); err != nil {
 			return "", err
 		}
 		u.breaks++
@@ -396,8 +396,8 @@ func (u *Uploader) diverged(h *Manifest) (common record.Seq, diverged bool) {
 	if at, err := u.Journal.TimedPos(end.Seq); err == nil && at.Pos == end.Pos {
 		return end.Seq, false
 	}
-	if f := u.knownFork(); f != nil && f.end == end.Pos {
-		return f.common, true
+	if s := u.knownSplit(); s != nil && s.end == end.Pos {
+		return s.common, true
 	}
 	return u.Journal.Common(h.Epochs, end.Seq)
 }
@@ -428,25 +428,6 @@ func (u *Uploader) maySkip(asked error) error {
 		return nil
 	}
 	return fmt.Errorf("this server lacks records that the archive needs: %w", asked)
-}
-
-// mayCut returns nil if the archived records that diverge from the journal may be abandoned: either their epoch is
-// older than the journal's and there is no Doubt, or they have not grown for newerFor. A deposed master, which has
-// committed nothing after the last common record, never abandons its successor's records.
-func (u *Uploader) mayCut(ctx context.Context, h *Manifest, common record.Seq) error {
-	obstacle := fmt.Errorf("%w: server %s, at %s; if this cluster was put back in time, its backups continue once that history has not grown for %.0f minutes",
-		ErrNewer, h.Server, FormatMoment(h.Written.UnixNano()), newerFor.Minutes())
-	ours := u.Journal.Epochs()
-	if len(ours) > 0 && (len(h.Epochs) == 0 || h.Epochs[len(h.Epochs)-1].Epoch.Less(ours[len(ours)-1].Epoch)) {
-		if u.Doubt == nil {
-			return nil
-		}
-		obstacle = u.Doubt(ctx, common)
-	}
-	if obstacle != nil && u.newer.hasStopped(h.End()) && common < u.Journal.Committed() {
-		return nil
-	}
-	return obstacle
 }
 
 func (u *Uploader) begin(h *Manifest, now record.Seq) error {

@@ -20,8 +20,8 @@ import (
 // before it. No crash and no delay can leave a hole then. The price is one round trip for each segment, so a distant store
 // gets larger segments.
 //
-// Rejected: uploads that end in any order. A server of 0.5.0 would trim its journal up to the later segment, and a
-// restore by 0.5.0 would refuse the newest state.
+// Rejected: uploads that end in any order. A server would trim its journal up to the later segment, and a
+// restore would refuse the newest state.
 
 const (
 	// SegmentsInFlight bounds the concurrent uploads of a volume, and largeSegmentBytes the size of each. All releases

@@ -1,10 +1,10 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
@@ -37,27 +37,33 @@ func (a *Archive) VerifyObjects(ctx context.Context, c *Checked, d *Description,
 	if len(s.Spans) == 0 && len(s.Missing) == 0 {
 		c.Damage = append(c.Damage, "there is no base yet: nothing can be restored before the first full backup")
 	}
-	present := map[Sum]objstore.Object{}
-	err = a.Store.List(ctx, a.Dir(objstore.ChunksDir), "", func(o objstore.Object) error {
-		if sum, ok := ParseSum(o.Name); ok {
-			present[sum] = o
-		}
-		return nil
-	})
+	present, err := a.StoredChunks(ctx)
 	if err != nil {
 		return nil, err
 	}
-	bases := &baseCheck{a: a, c: c, present: present, needed: map[Sum]int{}, layers: map[Sum]bool{}}
-	needed := bases.needed
-	check := func(name BaseName, what string) bool { return bases.isComplete(ctx, name, what) }
+	for i := 0; data && i < len(present.list); i++ { // reading shows which chunks are damaged, and which were thawed
+		present.list[i].damaged = false
+		present.list[i].cold = false
+	}
+	plan := a.EmptyPlan()
 	for _, span := range s.Spans {
 		for _, name := range span.Bases {
-			check(name, fmt.Sprintf("base of number %d", name.At.Seq))
+			if err := a.verifyBase(ctx, name, present, plan); err != nil {
+				c.Damaged(err)
+			}
 		}
 	}
 	for _, x := range d.Snapshots {
-		switch own := slices.Contains(s.own, x.BaseName()); {
-		case own && check(x.BaseName(), "snapshot "+x.Name) || s.includes(x.Number):
+		own := slices.Contains(s.own, x.BaseName())
+		var damage error
+		if own {
+			damage = a.verifyBase(ctx, x.BaseName(), present, plan)
+		}
+		if damage != nil {
+			c.Damaged(fmt.Errorf("snapshot %s: %w", x.Name, damage))
+		}
+		switch {
+		case own && damage == nil || s.includes(x.Number):
 			c.Snapshots++
 		// A snapshot after the archive's end is no damage, because its records are still to be uploaded.
 		case !own && !d.SameAs.Covers(x.Number) && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq:
@@ -67,102 +73,27 @@ func (a *Archive) VerifyObjects(ctx context.Context, c *Checked, d *Description,
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	c.Chunks = len(needed)
+	c.Bases = len(plan.Bases)
+	c.Chunks = len(plan.Chunks)
 	if !data {
-		return c, a.reportUnusable(ctx, c, s, needed, present)
+		c.cold(len(slices.DeleteFunc(slices.Clone(s.segments), func(p LogSegment) bool { return !s.cold[p] })))
+		return c, nil
 	}
 	if err := a.verifyIndexes(ctx, c, s.segments); err != nil {
 		return c, err
 	}
-	return c, a.readAll(ctx, c, s.segments, needed, present, progress)
+	listed := slices.DeleteFunc(plan.Chunks, func(sum Sum) bool { return !present.Find(sum).listed })
+	return c, a.readAll(ctx, c, s.segments, listed, progress)
 }
 
-// baseCheck collects the objects that bases need, and reports those that are missing.
-type baseCheck struct {
-	a       *Archive
-	c       *Checked
-	present map[Sum]objstore.Object
-	needed  map[Sum]int  // the maximum length of each object that a base needs
-	layers  map[Sum]bool // whether each layer is complete, by layer.Objects
-}
-
-// isComplete reports whether the store lists all objects of a base, and records the missing ones as damage. what names
-// the base for the operator.
-func (k *baseCheck) isComplete(ctx context.Context, name BaseName, what string) bool {
-	b, err := k.a.Base(ctx, name)
+// verifyBase adds a base to the plan, and returns an error for its first object that the listing lacks.
+func (a *Archive) verifyBase(ctx context.Context, name BaseName, present *StoredChunks, plan *Plan) error {
+	b, err := a.Base(ctx, name)
 	if err != nil {
-		k.c.Damaged(fmt.Errorf("%s: %w", what, err))
-		return false
+		return err
 	}
-	k.c.Bases++
-	whole := true
-	need := func(sum Sum, lengthMax int) bool {
-		_, listed := k.present[sum]
-		if !listed && (whole || k.needed[sum] == 0) {
-			k.c.Damaged(fmt.Errorf("%s: %w: chunk %s", what, objstore.ErrMissing, sum))
-		}
-		k.needed[sum] = max(k.needed[sum], lengthMax)
-		whole = whole && listed
-		return listed
-	}
-	for _, c := range b.Chunks {
-		need(c.Sum, ChunkBytes)
-	}
-	for _, l := range b.Layers {
-		intact, known := k.layers[l.Objects]
-		if !known {
-			intact = k.checkLayer(ctx, l, what, need)
-			k.layers[l.Objects] = intact
-		}
-		if known && !intact && whole {
-			k.c.Damaged(fmt.Errorf("%s: this backup needs the blocks that were stored at record number %d, which are incomplete", what, l.Number))
-		}
-		whole = whole && intact
-	}
-	return whole
-}
-
-// checkLayer passes the objects of a layer to need, and reports whether all of them are there.
-func (k *baseCheck) checkLayer(ctx context.Context, l Layer, what string, need func(Sum, int) bool) bool {
-	if !need(l.Objects, BaseBytes) {
-		return false
-	}
-	sums, err := k.a.objectsOf(ctx, l)
-	if errors.Is(err, objstore.ErrCold) && k.present[l.Objects].Cold {
-		return true // the layer's list of objects is cold, and is reported with the other cold objects
-	}
-	if err != nil {
-		k.c.Damaged(fmt.Errorf("%s: %w", what, err))
-		return false
-	}
-	intact := need(l.Directory, BaseBytes)
-	for _, sum := range sums {
-		intact = need(sum, ChunkBytes) && intact
-	}
-	return intact
-}
-
-// reportUnusable adds to c the needed objects that exist but are unusable, as far as the listings show: truncated, marked
-// as damaged, or cold.
-func (a *Archive) reportUnusable(ctx context.Context, c *Checked, s *Overview, needed map[Sum]int, present map[Sum]objstore.Object) error {
-	marked, err := a.damageMarks(ctx)
-	cold := 0
-	for _, p := range s.segments {
-		if s.cold[p] {
-			cold++
-		}
-	}
-	for _, sum := range slices.SortedFunc(maps.Keys(needed), compareSums) {
-		switch o, listed := present[sum]; {
-		case !listed:
-		case o.Bytes < chunkMin || marked.appliesTo(sum, o):
-			c.Damaged(fmt.Errorf("chunk %s: %w", sum, objstore.ErrCorrupt))
-		case o.Cold:
-			cold++
-		}
-	}
-	c.cold(cold)
-	return err
+	_, err = plan.add(ctx, b)
+	return cmp.Or(present.Missing(ctx, a, b), err)
 }
 
 // cold adds a single finding for all objects in cold storage, because a lifecycle rule moves thousands at once.
@@ -180,13 +111,7 @@ func (c *Checked) Damaged(err error) {
 }
 
 // readAll reads and checks the needed log segments and chunks.
-func (a *Archive) readAll(ctx context.Context, c *Checked, segments []LogSegment, needed map[Sum]int, present map[Sum]objstore.Object, progress func(done, total int)) error {
-	var sums []Sum
-	for sum := range needed {
-		if _, ok := present[sum]; ok {
-			sums = append(sums, sum)
-		}
-	}
+func (a *Archive) readAll(ctx context.Context, c *Checked, segments []LogSegment, sums []Sum, progress func(done, total int)) error {
 	done := 0
 	cold := 0
 	defer func() { c.cold(cold) }()
@@ -223,7 +148,7 @@ func (a *Archive) readAll(ctx context.Context, c *Checked, segments []LogSegment
 		return err
 	}
 	return objstore.Prefetch(ctx, sums, func(ctx context.Context, s Sum) (read, error) {
-		b, err := a.Chunk(ctx, s, needed[s])
+		b, err := a.Chunk(ctx, s, BaseBytes)
 		return read{int64(len(b)), err}, nil
 	}, func(sum Sum, r read) error {
 		if errors.Is(r.err, objstore.ErrCorrupt) {

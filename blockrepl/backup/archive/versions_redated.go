@@ -18,7 +18,7 @@ import (
 // If the store no longer knows when it received a version, a receipt tells (versions_receipts.go). Without a receipt, the
 // version's own name or content is all that says so. A thief who has the encryption key can forge those, and can extend a
 // lock as the servers do. Such a version is therefore doubtful, and reading fails unless the operator has said what to do
-// with it. It cannot just be left out, because 0.5.0 writes no receipts, and a thief can redate a receipt too.
+// with it. It cannot just be left out, because the uploads of 0.5.0 have no receipts, and a thief can redate a receipt too.
 
 // addRedated adds to found those versions of later that existed at the time. found holds the last version of each object
 // that is listed up to the time, and later holds all versions that are listed after it. For outdated, see settle.

@@ -76,14 +76,10 @@ func (w *Watch) checkSegments(ctx context.Context, a *Archive, chain []LogSegmen
 }
 
 func (w *Watch) noteBase(b *Base) {
-	content := sha256.New()
-	fmt.Fprintln(content, b.Size)
-	for _, c := range b.Chunks {
-		fmt.Fprintln(content, c.index, c.Sum)
-	}
-	for _, l := range b.Layers {
-		fmt.Fprintln(content, l.Directory, l.Objects)
-	}
 	w.Base = b.BaseName
-	w.Content = Sum(content.Sum(nil))
+	content := b.Contents()
+	for _, l := range b.Layers {
+		content = append(content, l.Objects[:]...)
+	}
+	w.Content = sha256.Sum256(fmt.Append(content, b.Size))
 }

@@ -11,7 +11,7 @@ import (
 const ArchiveKey directory.Key = "archive"
 
 // Archive is the cluster's archive setting, which says where the servers send backups. It holds no secrets, only the
-// paths of their files. Servers of 0.4.0 cannot read this entry, so package dirsync does not send it to those servers.
+// paths of their files.
 type Archive struct {
 	Promised directory.Ballot `json:"promised,omitzero"` // the higher one wins a merge
 	// Version and Token are the ballot of the command that has stored this setting.
@@ -30,7 +30,6 @@ type Archive struct {
 func init() {
 	directory.Define(directory.Kind[Archive]{
 		Name:      "archive",
-		Since:     directory.Since050,
 		Key:       func(*Archive) directory.Key { return ArchiveKey },
 		Check:     (*Archive).check,
 		Merge:     (*Archive).merge,

@@ -9,8 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Follow is the operator's policy to keep standbys of the volumes in an archive. Servers of 0.3.0 cannot read this
-// entry.
+// Follow is the operator's policy to keep standbys of the volumes in an archive.
 type Follow struct {
 	ID      string `json:"id"` // derived from the archive's location; a word without commas
 	Version uint64 `json:"version"`
@@ -19,12 +18,11 @@ type Follow struct {
 	// Patterns select the volumes that get a standby; nil selects all.
 	Patterns []string `json:"patterns,omitempty"`
 	Copies   int      `json:"copies,omitempty"` // the copies of each standby; 0: as many as its source has
-	// WithSettings brings the archive's settings along. Servers of 0.5.0 drop the field, and their policies lack it.
+	// WithSettings brings the archive's settings along.
 	WithSettings bool `json:"with_settings,omitempty"`
 	// Stopped ends the policy. Its standbys stay as they are, and activating a standby still reads the archive.
 	Stopped bool `json:"stopped,omitempty"`
-	// Findings is written by the server that carries out the policy, not by the operator. Servers of 0.4.0 drop the
-	// field.
+	// Findings is written by the server that carries out the policy, not by the operator.
 	Findings Findings `json:"findings,omitzero"`
 }
 
@@ -88,7 +86,6 @@ const allPolicies = "all"
 func init() {
 	directory.Define(directory.Kind[Follow]{
 		Name:      "follow",
-		Since:     directory.Since040,
 		Key:       func(f *Follow) directory.Key { return FollowKey(f.ID) },
 		Check:     (*Follow).check,
 		Merge:     (*Follow).merge,

@@ -13,8 +13,7 @@ import (
 // whose rows are then deleted. Each PersistentVolumeClaim that Kubernetes restores by itself is a job.
 const RestoreSlots = 256
 
-// Restore is one row of a restore job. Row 0 is the job's spec, and each further row is a volume. Servers of 0.4.0
-// cannot read these entries, so package dirsync does not send them to those servers.
+// Restore is one row of a restore job. Row 0 is the job's spec, and each further row is a volume.
 type Restore struct {
 	Slot int `json:"slot"`
 	Row  int `json:"row"`
@@ -34,7 +33,6 @@ type Restore struct {
 func init() {
 	directory.Define(directory.Kind[Restore]{
 		Name:      "restore",
-		Since:     directory.Since050,
 		Key:       func(r *Restore) directory.Key { return RestoreKey(r.Slot, r.Row) },
 		Check:     (*Restore).check,
 		Merge:     func(a, b *Restore) Restore { return *directory.Later(a.compare(b), a, b) },

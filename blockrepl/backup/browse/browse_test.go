@@ -125,7 +125,7 @@ func TestRemovedVolumeOpensByNameAndID(t *testing.T) {
 			time.Sleep(2 * time.Minute) // virtual time, in which the archive gets the day
 		}
 		id := c.Servers[0].Volume("db").UUID().String()
-		c.Must(op.Remove(ctx, "db", client.RemoveRequest{Force: true}))
+		c.Must(op.Remove(ctx, "db", client.RemoveRequest{Disconnect: true, NoMajority: true}))
 		time.Sleep(2 * time.Minute) // virtual time, in which the removal is described
 		for _, x := range []struct{ name, at, want string }{{"db", "", "tue"}, {id, "", "tue"}, {"db", "mon", "mon"}, {"db", "-5m", "mon"}} {
 			d, got := open(c.T, l, x.name, x.at), make([]byte, len(x.want))

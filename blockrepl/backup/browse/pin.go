@@ -66,7 +66,7 @@ func parsePin(at string) (p pin, _ error) {
 	noID := p.volume.UnmarshalText([]byte(fields[0]))
 	number, noNumber := strconv.ParseUint(fields[1], 10, 64)
 	sum, noSum := strconv.ParseUint(fields[2], 10, 64)
-	if client.ValidBookmark(fields[2]) {
+	if client.ValidSnapshot(fields[2]) {
 		p.snapshot = fields[2]
 		noSum = nil
 	}

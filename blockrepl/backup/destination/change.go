@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -93,8 +94,6 @@ func (s *Service) uses(ctx context.Context, version uint64, wait time.Duration) 
 		switch {
 		case r.Err == nil:
 			use = r.Answer
-		case isOld(r.Err):
-			use.Source = client.ArchiveOfOldServer
 		case !view[i].Linked():
 			use.Problem = "there is no link to it"
 		default:
@@ -105,24 +104,17 @@ func (s *Service) uses(ctx context.Context, version uint64, wait time.Duration) 
 	return list
 }
 
-// isOld reports whether err comes from a server of release 0.4.0.
-func isOld(err error) bool {
-	_, old := errors.AsType[*relay.UnsupportedError](err)
-	return old
-}
-
-// Change changes or clears the cluster's setting. It passes the request to the first linked server that can carry it
-// out, so that concurrent changes take turns there, and because this server may be a door without the secrets.
+// Change changes or clears the cluster's setting. It passes the request to the first linked server that is no door,
+// so that concurrent changes take turns there, and because this server may be a door without the secrets.
 func (s *Service) Change(ctx context.Context, q client.SetArchiveRequest) (r client.SetArchiveReport, err error) {
 	if err := checkRequest(&q); err != nil {
 		return r, fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
 	}
-	for _, id := range s.directory.View().Where(func(seen directory.Seen) bool { return seen.Linked() && !seen.Door && !seen.Shaky }) {
-		if r, err = changeRoute.Call(ctx, s.host.Relay, id, q); !isOld(err) {
-			return r, err
-		}
+	servers := s.directory.View().Where(func(seen directory.Seen) bool { return seen.Linked() && !seen.Door && !seen.Shaky })
+	if len(servers) == 0 {
+		return r, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: this door reaches no server: start the servers", replica.ErrRefused))
 	}
-	return r, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: this door reaches no server that knows the archive setting: start the servers, or upgrade them", replica.ErrRefused))
+	return changeRoute.Call(ctx, s.host.Relay, servers[0], q)
 }
 
 func (s *Service) change(ctx context.Context, q client.SetArchiveRequest) (r client.SetArchiveReport, err error) {
@@ -136,8 +128,8 @@ func (s *Service) change(ctx context.Context, q client.SetArchiveRequest) (r cli
 	}
 	r.PreviousVersion = was.Version
 	uses := s.uses(ctx, 0, s.host.PeerTimeout)
-	if err := s.checkMajority(uses); err != nil && !q.NoMajority {
-		return r, err
+	if err := s.directory.CheckMajority(); err != nil && !q.NoMajority {
+		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	next := &backupmeta.Archive{Version: was.Version + 1}
 	holdsBackups := false
@@ -152,6 +144,9 @@ func (s *Service) change(ctx context.Context, q client.SetArchiveRequest) (r cli
 		if holdsBackups, err = s.holdsBackups(ctx, o); err != nil {
 			return r, fault.Because(client.CauseArchive, fmt.Errorf("%w: nothing was changed, because the archive cannot be listed: %v", replica.ErrRefused, err))
 		}
+	}
+	if lost := deletions(was, next, holdsBackups); len(lost) > 0 && holdsBackups && !q.AcceptLoss {
+		return r, fault.Loss(strings.Join(lost, ", and "))
 	}
 	r.Archive = next.Address
 	r.Values = allValues(next)
@@ -177,28 +172,6 @@ func (s *Service) present(ctx context.Context, q *client.SetArchiveRequest) (*ba
 		return nil, fmt.Errorf("%w: %w", replica.ErrRefused, dirsync.ErrOvertaken)
 	}
 	return setting, nil
-}
-
-// checkMajority returns an error unless a majority of the servers can store the setting. The directory cannot tell,
-// because a server of release 0.4.0 acknowledges the request, and ignores the entry.
-func (s *Service) checkMajority(uses []client.ArchiveUse) error {
-	if err := s.directory.CheckMajority(); err != nil {
-		return fmt.Errorf("%w: %w", replica.ErrRefused, err)
-	}
-	var old []string
-	for _, u := range uses {
-		if u.Source == client.ArchiveOfOldServer && !u.Door {
-			old = append(old, u.Server)
-		}
-	}
-	stores := func(id record.ServerID) bool {
-		return s.directory.Sees(id).Linked() && !slices.Contains(old, id.String())
-	}
-	if len(old) > 0 && directory.Majority(s.directory.Voters(), stores) != nil {
-		return fmt.Errorf("%w: a majority of the servers must store the archive setting, and release 0.4.0 cannot: upgrade %s first, or add --no-majority",
-			replica.ErrRefused, strings.Join(old, ", "))
-	}
-	return nil
 }
 
 // prepare fills in next from the present setting and the changes, and opens its archive.
@@ -227,7 +200,7 @@ func (s *Service) try(ctx context.Context, next *backupmeta.Archive, o *uploader
 	var servers []record.ServerID
 	for _, u := range uses {
 		id, err := record.ParseServerID(u.Server)
-		if err == nil && !u.Door && u.Source != client.ArchiveOfOldServer && s.directory.Sees(id).Linked() {
+		if err == nil && !u.Door && s.directory.Sees(id).Linked() {
 			servers = append(servers, id)
 			tried = append(tried, u.Server)
 		}
@@ -300,8 +273,8 @@ func (s *Service) store(ctx context.Context, was, next *backupmeta.Archive, q *c
 	s.host.Logger.Info("the cluster's archive setting was stored", "version", version, "archive", next.Address)
 	view := s.directory.View()
 	for _, r := range useRoute.Within(applyWait).All(ctx, s.host.Relay, view.Where(directory.Seen.Linked), version) {
-		if r.Err != nil && !isOld(r.Err) {
-			warnings = append(warnings, fmt.Sprintf("server %s has not confirmed the change: %v; to check it: blockrepl backup archive show", r.From, r.Err))
+		if r.Err != nil {
+			warnings = append(warnings, fmt.Sprintf("server %s has not confirmed the change: %v; to check it: %v", r.From, r.Err, finding.Run("backup archive show")))
 		}
 	}
 	return warnings, nil

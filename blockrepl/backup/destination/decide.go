@@ -1,6 +1,7 @@
 package destination
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: change.go. Does: computes the next setting, and says what the change does to existing backups. It is
@@ -22,10 +24,10 @@ func checkRequest(q *client.SetArchiveRequest) error {
 	case q.Clear && len(q.Values) > 0:
 		return errors.New("a request cannot both clear the archive setting and set values")
 	case named && url == "":
-		return errors.New("the url is empty; to switch backups off: blockrepl backup archive clear")
+		return finding.Errorf("the url is empty; to switch backups off: %v", finding.Run("backup archive clear"))
 	}
 	_, err := uploader.ParseSettings(q.Values)
-	return err
+	return cmp.Or(err, uploader.CheckTimes(q.Values))
 }
 
 // nextValues applies the changes to the values of the present setting, and validates the result.
@@ -94,17 +96,33 @@ func consequences(was, next *backupmeta.Archive, holdsBackups bool) (list []stri
 			list = append(list, "new backups are not encrypted")
 		}
 	}
-	if moves && holdsBackups && after.Prunes() || !moves && after.KeepsLessThan(&before) {
-		list = append(list, fmt.Sprintf("the backups in %s that are older than %s are deleted, except the newest %d bases (full backups) of each volume",
-			next.Address, after.Keep, after.KeepBases))
+	for _, what := range deletions(was, next, holdsBackups) {
+		list = append(list, "this deletes "+what)
 	}
 	if moves {
-		before = uploader.Settings{} // the former lock and expiry do not apply to this archive
-	}
-	if text := after.RemovedExpiry(&before); text != "" && (!moves || holdsBackups) {
-		list = append(list, text)
+		before = uploader.Settings{} // the former lock does not apply to this archive
 	}
 	return append(list, lockConsequences(&before, &after)...)
+}
+
+// deletions names the backups that the setting next deletes, and that the setting was has kept.
+func deletions(was, next *backupmeta.Archive, holdsBackups bool) (list []string) {
+	before, _ := uploader.ParseSettings(was.Values)
+	after, _ := uploader.ParseSettings(next.Values)
+	if was.Address != next.Address {
+		if !holdsBackups {
+			return nil
+		}
+		before = uploader.Settings{} // the former expiry does not apply to this archive
+	}
+	if after.KeepsLessThan(&before) {
+		list = append(list, fmt.Sprintf("the backups in %s that are older than %s, except the newest %d bases (full backups) of each volume",
+			next.Address, after.Keep, after.KeepBases))
+	}
+	if text := after.RemovedExpiry(&before); text != "" {
+		list = append(list, text)
+	}
+	return list
 }
 
 // lockConsequences says what a change of the object lock does to the backups in one archive.
@@ -144,7 +162,6 @@ func passedOver(next *backupmeta.Archive, uses []client.ArchiveUse) (warnings []
 	}
 	add(client.ArchiveFromFile, "on %s, the [archive] table of the configuration wins until you remove that table and reload")
 	if next.IsSet() {
-		add(client.ArchiveOfOldServer, "on %s, release 0.4.0 ignores the setting, and makes backups only with an [archive] table in its file")
 		add(client.ArchiveUnknown, "the setting may be untried on %s, for lack of an answer; `blockrepl status` will say if it does not work there")
 	}
 	return warnings

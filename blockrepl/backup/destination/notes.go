@@ -48,7 +48,7 @@ func Notes(setting *backupmeta.Archive, uses []client.ArchiveUse) (notes []clien
 		}
 		if !slices.Contains(reasons, f.reason) {
 			reasons = append(reasons, f.reason)
-			notes = append(notes, client.ArchiveNote{Next: f.next.Text, Advice: &f.next, Serious: f.serious})
+			notes = append(notes, client.ArchiveNote{Next: f.next.Text, Advice: f.next, Serious: f.serious})
 		}
 		note := &notes[slices.Index(reasons, f.reason)]
 		note.Servers = append(note.Servers, uses[i].Server)
@@ -60,9 +60,6 @@ func Notes(setting *backupmeta.Archive, uses []client.ArchiveUse) (notes []clien
 func compareWithSetting(u *client.ArchiveUse, setting *backupmeta.Archive) remark {
 	const removeTable = "remove the [archive] table from the configuration there, and reload"
 	switch {
-	case u.Source == client.ArchiveOfOldServer:
-		return remark{"release 0.4.0 ignores the cluster's archive setting, and makes backups only with an [archive] table in its file",
-			finding.Manual("upgrade blockrepl there"), true}
 	case u.Source == client.ArchiveFromFile:
 		what, serious := difference(u, &client.ArchiveUse{Archive: setting.Address, Fingerprint: setting.Fingerprint, Values: allValues(setting)})
 		if what == "" {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -22,7 +23,6 @@ func TestNotesNameServersThatBackUpDifferently(t *testing.T) {
 	broken := client.ArchiveUse{Source: client.ArchiveFromCluster, Version: 2, Problem: "no key"}
 	door := broken
 	door.Door = true
-	old := client.ArchiveUse{Source: client.ArchiveOfOldServer}
 	nowhere := client.ArchiveUse{Source: client.ArchiveFromNowhere}
 	for name, c := range map[string]struct {
 		setting *backupmeta.Archive
@@ -31,11 +31,11 @@ func TestNotesNameServersThatBackUpDifferently(t *testing.T) {
 	}{
 		"an equal table, a door, a silent server": {setting, []client.ArchiveUse{same, door, {Source: client.ArchiveUnknown}}, ""},
 		"one cause is one note":                   {setting, []client.ArchiveUse{broken, same, broken}, "[a c] true"},
-		"0.4.0, and a server that lags":           {setting, []client.ArchiveUse{old, nowhere}, "[a] true [b] true"},
+		"a server that lags":                      {setting, []client.ArchiveUse{nowhere}, "[a] true"},
 		"the caller lags":                         {setting, []client.ArchiveUse{{Source: client.ArchiveFromNowhere, Version: 3}}, ""},
 		"tables that differ from the setting":     {setting, []client.ArchiveUse{table("file:///b", "1", "0s"), table("file:///a", "", "0s"), table("file:///a", "1", "1h")}, "[a] true [b] true [c] false"},
-		"no archive at all":                       {none, []client.ArchiveUse{nowhere, old}, ""},
-		"equal tables":                            {none, []client.ArchiveUse{same, same, old}, ""},
+		"no archive at all":                       {none, []client.ArchiveUse{nowhere, nowhere}, ""},
+		"equal tables":                            {none, []client.ArchiveUse{same, same}, ""},
 		"tables that differ from each other":      {none, []client.ArchiveUse{nowhere, same, table("file:///a", "2", "0s")}, "[a] false [c] false"},
 	} {
 		for i := range c.uses {
@@ -62,7 +62,7 @@ func TestConsequencesKnowPruneAndLock(t *testing.T) {
 	}
 	for _, c := range []struct{ was, next, says string }{
 		{"", "keep=720h prune=elsewhere", ""},
-		{"keep=720h prune=elsewhere", "keep=720h", "are deleted"},
+		{"keep=720h prune=elsewhere", "keep=720h", "this deletes the backups"},
 		{"", "lock=24h", "nobody can shorten"},
 		{"lock=24h", "lock=48h", "nobody can shorten"},
 		{"lock=24h lock_mode=governance", "lock=24h", "nobody can shorten"},
@@ -75,6 +75,18 @@ func TestConsequencesKnowPruneAndLock(t *testing.T) {
 		got := strings.Join(consequences(setting(c.was), setting(c.next), true), "; ")
 		if (got == "") != (c.says == "") || !strings.Contains(got, c.says) {
 			t.Errorf("from %q to %q: got %q, want %q", c.was, c.next, got, c.says)
+		}
+	}
+}
+
+func TestTimeThatMayMeanMonthsIsRefused(t *testing.T) {
+	for _, key := range []string{"keep", "keep_removed", "lock"} {
+		if err := checkRequest(&client.SetArchiveRequest{Values: map[string]string{key: "3m"}}); err == nil || !strings.Contains(err.Error(), "3min or 3mo") {
+			t.Errorf("%s=3m: got %v", key, err)
+		}
+		settings, _ := uploader.ParseSettings(map[string]string{key: "3min"})
+		if err := checkRequest(&client.SetArchiveRequest{Values: settings.Values()}); err != nil {
+			t.Errorf("the standard spelling of %s=3min: %v", key, err)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -228,7 +229,7 @@ func (s *Service) WhyNone() error {
 	if use := s.Use(); use.Problem != "" {
 		return fmt.Errorf("server %s has no archive, because it cannot use the cluster's setting: %s; remove the cause, or ask another server", s.host.ID, use.Problem)
 	}
-	return errors.New("this server has no archive: set one for the cluster with `blockrepl backup archive set URL`")
+	return finding.Errorf("this server has no archive: set one for the cluster with `%v`", finding.Run("backup archive set", "URL"))
 }
 
 // await returns Use once this server has applied that version of the setting, or a later one.

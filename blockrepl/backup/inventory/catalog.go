@@ -29,9 +29,7 @@ type Entry struct {
 	// Damage is the reason why a stored description or manifest could not be read. The other may still serve.
 	Damage error
 
-	unchangedSince record.Seq // see terms.Volume.UnchangedSince; only ReadCatalog sets it
-	clusterWrote   time.Time  // see terms.Volume.ClusterWrote; only ReadCatalog sets it
-	digest         uint64     // identifies the versions of the manifest and the description, like HeartbeatEntry.Digest
+	digest uint64 // identifies the versions of the manifest and the description, like HeartbeatEntry.Digest
 }
 
 // ReadEntry reads the volume's manifest and description. It returns ErrMissing if the volume has neither, ErrVersion if a

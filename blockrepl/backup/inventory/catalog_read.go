@@ -101,7 +101,6 @@ type CatalogReader struct {
 	mu               sync.Mutex // guards the fields below
 	entries          map[string]keptEntry
 	volumeHeartbeats map[record.VolumeID]keptVolumeHeartbeat
-	idleness         map[record.VolumeID]keptIdleness // by the restored volume
 	successors       []*archive.Description
 	noted            uint64    // the result of SuccessorsDigest when successors was read
 	notesRead        time.Time // when successors was read
@@ -125,8 +124,7 @@ type keptVolumeHeartbeat struct{ time, read time.Time }
 // even while the listings lag. unvouched is how long the reader caches the entry of a volume that no heartbeat
 // mentions.
 func NewCatalogReader(beats *archive.Heartbeats, unvouched time.Duration) *CatalogReader {
-	return &CatalogReader{beats: beats, unvouched: unvouched, entries: map[string]keptEntry{}, volumeHeartbeats: map[record.VolumeID]keptVolumeHeartbeat{},
-		idleness: map[record.VolumeID]keptIdleness{}}
+	return &CatalogReader{beats: beats, unvouched: unvouched, entries: map[string]keptEntry{}, volumeHeartbeats: map[record.VolumeID]keptVolumeHeartbeat{}}
 }
 
 // Forget empties the cache, so that the next Read reads everything again.
@@ -134,7 +132,6 @@ func (r *CatalogReader) Forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	clear(r.entries)
-	clear(r.idleness)
 	clear(r.volumeHeartbeats)
 	r.notesRead = time.Time{}
 }
@@ -177,10 +174,6 @@ func (r *CatalogReader) Read(ctx context.Context, s objstore.Store, k archive.Ke
 		}
 	}
 	c.index(successors) // index again with Seen set, because a volume that still gives signs of life has not been replaced
-	if err == nil && len(c.History.PossibleMoves()) > 0 {
-		err = r.examineMoves(ctx, s, k, c)
-		c.index(successors)
-	}
 	return c, err
 }
 
@@ -223,7 +216,6 @@ func (r *CatalogReader) keepOnly(names map[string]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.entries, func(name string, _ keptEntry) bool { return !names[name] })
-	maps.DeleteFunc(r.idleness, func(id record.VolumeID, _ keptIdleness) bool { return !names[id.String()] })
 	maps.DeleteFunc(r.volumeHeartbeats, func(id record.VolumeID, _ keptVolumeHeartbeat) bool { return !names[id.String()] })
 }
 

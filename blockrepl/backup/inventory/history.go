@@ -26,8 +26,8 @@ const TermsMax = 512
 
 // asVolume returns the entry as package terms needs it.
 func (e *Entry) asVolume() terms.Volume {
-	v := terms.Volume{ID: e.Volume, Family: e.Family(), Cluster: e.Cluster, Events: e.Log(), Unwritten: e.Unwritten, UnchangedSince: e.unchangedSince,
-		ClusterWrote: e.clusterWrote, Seen: slices.MaxFunc([]time.Time{e.Seen, e.Written}, time.Time.Compare)}
+	v := terms.Volume{ID: e.Volume, Family: e.Family(), Cluster: e.Cluster, Events: e.Log(), Unwritten: e.Unwritten,
+		Seen: slices.MaxFunc([]time.Time{e.Seen, e.Written}, time.Time.Compare)}
 	if !e.Described {
 		f := e.Facts()
 		f.Uncounted = true

@@ -14,8 +14,8 @@ const (
 	HeartbeatsDir   = "heartbeats"
 	// SuccessorsDir holds an object FAMILY.SUCCESSOR for each activated standby, so that one listing covers all volumes.
 	SuccessorsDir = "successors"
-	// SettingsDir holds the projects, the revocations and the audit trail of each cluster. A policy that was written for
-	// release 0.5.0 may deny it, and that must fail no command.
+	// SettingsDir holds the projects, the revocations and the audit trail of each cluster. A bucket's
+	// policy may deny it, and that must fail no command.
 	SettingsDir = "settings"
 )
 

@@ -154,7 +154,7 @@ func TestBackupsAreReplacedVerifiedAndRemoved(t *testing.T) {
 				_, err := a.Describe(ctx, func(*archive.Description) *archive.Description {
 					return &archive.Description{Cluster: fmt.Sprint("lab", round), Name: "vol0", Size: w.VolumeSize}
 				})
-				err = errors.Join(err, archive.Announce(ctx, a.Store, time.Now(), []record.VolumeID{{byte(round + 1)}}), a.PutVolumeHeartbeat(ctx, archive.VolumeHeartbeat{Time: time.Now()}, time.Time{}))
+				err = errors.Join(err, archive.Announce(ctx, a.Store, time.Now(), []record.VolumeID{{byte(round + 1)}}), archive.NewHeartbeatWriter(a.Store, a.Key, record.Incarnation{1}).Put(ctx, time.Now(), []archive.HeartbeatEntry{{Volume: a.Volume}}))
 				if err != nil {
 					t.Fatalf("round %d: %v", round, err)
 				}

@@ -19,10 +19,7 @@ import (
 // digestsName returns the name of a base's digests in objstore.SumsDir, or "" if the base is empty. The name follows from the
 // base's content, because a base may be replaced under its own name.
 func digestsName(a *archive.Archive, b *archive.Base) string {
-	content := archive.AppendChunks(nil, b.Chunks)
-	for _, l := range b.Layers {
-		content = append(content, l.Directory[:]...)
-	}
+	content := b.Contents()
 	if len(content) == 0 {
 		return ""
 	}

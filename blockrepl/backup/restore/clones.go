@@ -100,10 +100,10 @@ func verifyShared(ctx context.Context, a *archive.Archive, e *inventory.Entry, d
 		c.Bases = 1
 		c.Segments = len(plan.segments)
 		c.Snapshots = len(slices.DeleteFunc(slices.Clone(e.Snapshots), func(s archive.Snapshot) bool { return !e.SameAs.Covers(s.Number) }))
-		var chunks []archive.Sum
+		objects := plan.Archive.EmptyPlan()
 		base, _ := archive.ParseBase(plan.BaseObject())
-		chunks, err = plan.Archive.NewObjectsOf(ctx, base, map[archive.Sum]bool{})
-		c.Chunks = len(chunks)
+		_, err = objects.Add(ctx, base)
+		c.Chunks = len(objects.Chunks)
 	}
 	if err == nil && data {
 		_, err = plan.Restore(ctx, countingSink{&c.Bytes}, func(int) {})

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -266,35 +267,58 @@ func (p *Plan) PinIfSlow(ctx context.Context, by archive.Pinner) (release func()
 	}
 }
 
-// Doubt returns a warning if a comparison or a break shows that the plan's state may be wrong, or "". h is the volume's manifest,
-// or nil.
-func (p *Plan) Doubt(h *archive.Manifest) string {
-	if h == nil {
-		return ""
-	}
-	list := h.Proof.Differences
+// lastNumber returns the highest record number that the plan may include.
+func (p *Plan) lastNumber() record.Seq {
 	last := p.End.Seq
 	if n := len(p.segments); n > 0 { // the plan may include a part of its last log segment
 		for last < p.segments[n-1].To.Seq && p.until(last+1, p.End.Time) {
 			last++
 		}
 	}
-	d := archive.Doubt(list, p.Base.At.Seq, last)
-	if p.Base.At.Sum == 0 { // the snapshot has a base of its own
-		if slices.Contains(h.Proof.Snapshots, p.End.Time) {
-			return ""
-		}
-		if i := slices.IndexFunc(list, func(d client.Difference) bool { return d.IsOpen() && d.Number == uint64(last) }); i >= 0 {
-			d = &list[i]
-		}
+	return last
+}
+
+// isProvenSnapshot reports whether the plan reads a snapshot's own base that was found equal to the snapshot.
+func (p *Plan) isProvenSnapshot(h *archive.Manifest) bool {
+	return p.Base.At.Sum == 0 && slices.Contains(h.Proof.Snapshots, p.End.Time)
+}
+
+// Difference returns the difference for which a restore refuses the plan's state, or nil. h is the volume's manifest, or
+// nil. A mended difference does not count against a snapshot's own base, which is the remedy and gets its own comparison.
+func (p *Plan) Difference(h *archive.Manifest) *client.Difference {
+	if d := p.possibleDifference(h); d != nil && (p.Base.At.Sum != 0 || d.IsOpen()) {
+		return d
 	}
-	if d != nil {
-		return "this moment may hold wrong blocks: the backup " + d.String()
+	return nil
+}
+
+// possibleDifference returns the difference that a comparison has found, and that may concern the plan's state, or nil.
+func (p *Plan) possibleDifference(h *archive.Manifest) *client.Difference {
+	if h == nil || p.isProvenSnapshot(h) {
+		return nil
+	}
+	list := h.Proof.Differences
+	last := p.lastNumber()
+	i := slices.IndexFunc(list, func(d client.Difference) bool { return d.IsOpen() && d.Number == uint64(last) })
+	if i >= 0 && p.Base.At.Sum == 0 { // the snapshot has a base of its own
+		return &list[i]
+	}
+	return archive.Doubt(list, p.Base.At.Seq, last)
+}
+
+// Doubt returns a warning if a comparison or a break shows that the plan's state may be wrong, or "". h is as for
+// Difference.
+func (p *Plan) Doubt(h *archive.Manifest) string {
+	if h == nil || p.isProvenSnapshot(h) {
+		return ""
+	}
+	if d := p.possibleDifference(h); d != nil {
+		return "this moment may hold wrong blocks: the backup " + wording.DifferenceText(*d)
 	}
 	if broken := h.UnjudgedBreak(); p.Base.From.Seq < broken {
 		return fmt.Sprintf("this moment may hold wrong blocks: its base (full backup) precedes the repair of a copy at number %d, and has not been compared with the volume since", broken)
 	}
-	if provenSince := h.Proof.BeginsBy(last); h.Rebuilt != 0 && p.Base.At.Seq <= h.Rebuilt && !provenSince {
+	if provenSince := h.Proof.BeginsBy(p.lastNumber()); h.Rebuilt != 0 && p.Base.At.Seq <= h.Rebuilt && !provenSince {
 		return "check the restored data: the volume's manifest had to be rebuilt, so the archive no longer knows whether this moment was found wrong or was abandoned"
 	}
 	return ""

@@ -5,6 +5,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -100,22 +101,15 @@ func (p *Plan) chunksBytes(ctx context.Context) (int64, error) {
 	if len(p.Base.Chunks) == 0 {
 		return 0, nil
 	}
-	var sums []archive.Sum
-	uses := make(map[archive.Sum]int64, len(p.Base.Chunks))
-	for _, c := range p.Base.Chunks {
-		sums = append(sums, c.Sum)
-		uses[c.Sum]++
-	}
-	stored := int64(0)
-	err := p.Archive.Store.List(ctx, p.Archive.Dir(objstore.ChunksDir), "", func(o objstore.Object) error {
-		if sum, ok := archive.ParseSum(o.Name); ok {
-			stored += uses[sum] * o.Bytes
-			delete(uses, sum) // a listing that is retried repeats its objects
-		}
-		return nil
-	})
+	present, err := p.Archive.StoredChunks(ctx)
 	if err != nil {
 		return 0, err
+	}
+	var sums []archive.Sum
+	stored := int64(0)
+	for _, c := range p.Base.Chunks {
+		sums = append(sums, c.Sum)
+		stored += present.Find(c.Sum).Bytes
 	}
 	return max(stored, p.dataOfChunks(ctx, sums, int64(len(sums))*archive.ChunkBytes)), nil
 }
@@ -152,7 +146,7 @@ func sampleOf[T any](p *Plan, list []T, n int) (sample []T) {
 
 // nonZeroBytes counts the bytes of p that lie in blocks which are not all zero. off is p's offset in the volume.
 func nonZeroBytes(p []byte, off int64) (bytes int64) {
-	for x, zero := range archive.BlockRuns(p, off) {
+	for x, zero := range blockrun.Zeroes(p, off) {
 		if !zero {
 			bytes += x.Len()
 		}

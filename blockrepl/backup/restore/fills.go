@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -48,8 +49,8 @@ func planMoment(ctx context.Context, a *archive.Archive, inv *archive.Inventory,
 		return p, err
 	}
 	if fill.Unseen {
-		return nil, filling(fmt.Sprintf("volume %s was %s then, and the archive lacks the start of that operation; choose an earlier or a later moment from `blockrepl backup list`",
-			p.Manifest.Name, fill.Kind.Activity()))
+		return nil, filling(fmt.Sprintf("volume %s was %s then, and the archive lacks the start of that operation; choose an earlier or a later moment from `%v`",
+			p.Manifest.Name, fill.Kind.Activity(), finding.Run("backup list")))
 	}
 	before, err := planListed(ctx, a, inv, func(seq record.Seq, time int64) bool { return seq <= fill.Began && until(seq, time) })
 	if err != nil {
@@ -82,22 +83,21 @@ func (p *Plan) Shortfall() string {
 	return fmt.Sprintf("the volume was %s from %s on, so this is the state before that", s.Kind.Activity(), archive.FormatMoment(s.BeganAt))
 }
 
-// fillAtEnd returns the fill (a bulk write such as a rollback) that is still unfinished after the last record that
-// Restore would apply.
+// fillAtEnd advances p.End to the last record that Restore would apply. It returns the fill (a bulk write such as a
+// rollback) that is still unfinished after that record.
 func (p *Plan) fillAtEnd(ctx context.Context) (writers.Fill, error) {
 	get := p.recordsOnChain(ctx)
-	end := p.End.Seq
-	for p.Reaches(end + 1) {
-		r, err := get(end + 1)
+	for p.Reaches(p.End.Seq + 1) {
+		r, err := get(p.End.Seq + 1)
 		if err != nil {
 			return writers.Fill{}, err
 		}
 		if r == nil || !p.until(r.Seq, r.Time) {
 			break
 		}
-		end++
+		p.End = archive.TimedPos{Pos: r.Pos(), Time: r.Time}
 	}
-	return p.fillAt(end, get)
+	return p.fillAt(p.End.Seq, get)
 }
 
 // FillAtBase returns the fill (a bulk write such as a rollback) that was unfinished at the plan's base (full backup).
@@ -150,13 +150,13 @@ func (p *Plan) checkSnapshot(ctx context.Context, s archive.Snapshot) error {
 	if r, err := get(s.Number); err != nil {
 		return err
 	} else if r != nil && !isTakenBy(s, r) {
-		return objstore.Absent(fmt.Sprintf("the archive's record number %d is not that of snapshot %s, because volume %s went back in time; try again after `blockrepl backup wait %[3]s`",
-			s.Number, s.Name, p.Manifest.Name))
+		return objstore.Absent(fmt.Sprintf("the archive's record number %d is not that of snapshot %s, because volume %s went back in time; try again after `%v`",
+			s.Number, s.Name, p.Manifest.Name, finding.Run("backup wait", p.Manifest.Name)))
 	}
 	fill, err := p.fillAt(s.Number, get)
 	if err == nil && fill.Spoils(s.Number) {
-		return filling(fmt.Sprintf("snapshot %s holds a mixture of two states, because volume %s was %s then; choose another from `blockrepl backup list`",
-			s.Name, p.Manifest.Name, fill.Kind.Activity()))
+		return filling(fmt.Sprintf("snapshot %s holds a mixture of two states, because volume %s was %s then; choose another from `%v`",
+			s.Name, p.Manifest.Name, fill.Kind.Activity(), finding.Run("backup list")))
 	}
 	return err
 }

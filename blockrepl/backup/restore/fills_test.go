@@ -39,15 +39,7 @@ func baseOf040(w *modeltest.World) {
 	w.T.Helper()
 	w.Busy = 0
 	w.Send(0, false)
-	a := w.Up[0].Archive
-	b, err := a.CopyChunks(w.T.Context(), w, archive.CopyOptions{Version1: true})
-	if err == nil {
-		b.BaseName = archive.BaseName{At: w.Last(), From: w.Last(), Time: w.Clock}
-		err = a.PutBase(w.T.Context(), b)
-	}
-	if err != nil {
-		w.T.Fatal(err)
-	}
+	modeltest.PutBaseOfVersion1(w.T, w.Up[0].Archive, &archive.Base{BaseName: archive.BaseName{At: w.Last(), From: w.Last(), Time: w.Clock}}, w.Image)
 }
 
 // Bug: half a rollback was restored.

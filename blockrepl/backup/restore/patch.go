@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -70,7 +71,7 @@ func (p *Patcher) patch(ctx context.Context, plan *Plan, has record.Seq, kin kin
 		return p.To.Zero(lo, x.Hi-lo)
 	}
 	out := joiner{write: func(b []byte, off int64) (err error) {
-		for x, isZero := range archive.BlockRuns(b, off) {
+		for x, isZero := range blockrun.Zeroes(b, off) {
 			if isZero {
 				err = zero(x)
 			} else {

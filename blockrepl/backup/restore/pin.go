@@ -7,10 +7,11 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // ErrPruned means that a backup was deleted after a reader had chosen it, and before the reader had pinned it.
-var ErrPruned error = objstore.Absent("the backup has just expired or been removed; try again, or see `blockrepl backup list` for what can be restored")
+var ErrPruned error = objstore.Absent("the backup has just expired or been removed; try again, or see `" + finding.Run("backup list").Text + "` for what can be restored")
 
 // Pin keeps the objects that the plan reads. It returns ErrPruned if it comes too late.
 func (p *Plan) Pin(ctx context.Context, by archive.Pinner) (*archive.Pin, error) {

@@ -11,26 +11,25 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a restore of a volume that has several histories. Does: names the ends of the other histories, and plans
-// the restore of such an end. Goes to: restore.go.
+// Comes from: a restore of a volume that has several branches. Does: names the other branches, and plans the restore of
+// a branch that a person has chosen. Goes to: restore.go.
 
-// Rivals returns the ends of the stored histories that contradict the plan's state. For the newest state it adds all
-// abandoned ones, because a gap may hide the contradiction.
-func (p *Plan) Rivals(ctx context.Context) ([]archive.LogSegment, error) {
-	rivals, err := p.Archive.Rivals(ctx, p.listed, p.End.Pos)
-	if err != nil || len(p.listed) == 0 || p.End.Pos != p.Manifest.End().Pos {
-		return rivals, err
-	}
-	for _, end := range p.Manifest.AbandonedEnds(p.listed) {
-		if end.To != p.End.Pos && !slices.Contains(rivals, end) {
-			rivals = append(rivals, end)
-		}
-	}
-	return rivals, nil
+// Fork returns the fork in the archive that the plan was made from, or nil.
+func (p *Plan) Fork(ctx context.Context) (*archive.Fork, error) {
+	return p.Archive.ForkIn(ctx, p.Manifest, p.listed)
 }
 
-// PlanPosition plans the restore of the history whose log segments lead to the position at, even if the volume has
-// abandoned that history. The plan's Manifest has only that timeline, and a size that suffices for it.
+// Abandoned returns the ends of the abandoned branches that begin before the plan ends. For the newest state it returns
+// all.
+func (p *Plan) Abandoned() []archive.LogSegment {
+	return slices.DeleteFunc(p.Manifest.AbandonedEnds(p.listed), func(end archive.LogSegment) bool {
+		split, _ := p.Manifest.SplitOf(p.listed, end.To)
+		return split > p.End.Seq && p.End.Pos != p.Manifest.End().Pos
+	})
+}
+
+// PlanPosition plans the restore of the record number at.Seq on the branch that leads to the checksum at.Sum, even if
+// the volume has abandoned that branch. The plan's Manifest has a size that suffices for it.
 func PlanPosition(ctx context.Context, a *archive.Archive, at record.Pos) (*Plan, error) {
 	a = a.WithLongRetries()
 	inv, err := a.Inventory(ctx)
@@ -38,15 +37,15 @@ func PlanPosition(ctx context.Context, a *archive.Archive, at record.Pos) (*Plan
 		return nil, err
 	}
 	h := inv.Manifest
-	chains := archive.NewChains(inv.Segments)
-	chain := chains.To(at, 0)
-	if len(chain) == 0 {
-		return nil, objstore.Absent(fmt.Sprintf("no history of volume %s in the archive ends at %v; it may have expired", h.Name, at))
+	if len(h.Timelines) == 0 || h.End().Sum != at.Sum || h.End().Seq < at.Seq {
+		i := slices.IndexFunc(inv.Segments, func(p archive.LogSegment) bool { return p.To.Sum == at.Sum && p.To.Seq >= at.Seq })
+		if i < 0 {
+			return nil, objstore.Absent(fmt.Sprintf("no branch of volume %s in the archive leads to %v; it may have expired", h.Name, at))
+		}
+		end := inv.Segments[i]
+		first := archive.NewChains(inv.Segments).To(end.To, 0)[0]
+		h.Timelines = []archive.Timeline{{From: archive.TimedPos{Pos: first.From, Time: first.Time}, To: archive.TimedPos{Pos: end.To, Time: end.Time}}}
 	}
-	h.Timelines = []archive.Timeline{{
-		From: archive.TimedPos{Pos: chain[0].From, Time: chain[0].Time},
-		To:   archive.TimedPos{Pos: at, Time: chain[len(chain)-1].Time},
-	}}
 	p, err := planMoment(ctx, a, inv, upTo(at.Seq))
 	if errors.Is(err, ErrNoPoint) && !errors.Is(err, ErrFilling) {
 		return nil, fmt.Errorf("%w: no base (full backup) of volume %s leads to %v; it may have expired", ErrNoPoint, h.Name, at)

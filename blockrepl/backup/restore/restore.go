@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -27,7 +28,7 @@ type Until func(seq record.Seq, time int64) bool
 type Plan struct {
 	Manifest *archive.Manifest
 	Base     *archive.Base
-	// End is the last included record as far as object names show. The last log segment may add more.
+	// End is the last included record. If the last log segment is damaged, it is the last one that object names show.
 	End      archive.TimedPos
 	Timeline int // the index in Manifest.Timelines
 	// Waits, if set, receives each store error that Restore retries, and nil when the store recovers.
@@ -39,7 +40,7 @@ type Plan struct {
 	Unfinished *writers.Span
 
 	chain    []archive.LogSegment         // all log segments of the timeline
-	listed   []archive.LogSegment         // the log segments of all histories
+	listed   []archive.LogSegment         // the log segments of all branches
 	segments []archive.LogSegment         // the segments to replay
 	read     []archive.LoadedSegment      // segments already downloaded in the search for fills
 	bases    []archive.BaseName           // all bases in the store
@@ -347,7 +348,7 @@ func (p *Plan) restoreBase(ctx context.Context, to Sink, step func()) error {
 		}
 	}
 	out := joiner{write: func(b []byte, off int64) error {
-		for x, zero := range archive.BlockRuns(b, off) {
+		for x, zero := range blockrun.Zeroes(b, off) {
 			if zero {
 				continue
 			}

@@ -60,12 +60,7 @@ func (p *Plan) parseMark(mark string) (at reached) {
 func (p *Plan) fingerprint(n int) (sum uint64) {
 	h := sha256.New()
 	fmt.Fprintln(h, p.Archive.Volume, p.Base.ObjectName())
-	for _, c := range p.Base.Chunks { // hash the content too, because two senders may have stored different bases under one name
-		h.Write(c.Sum[:])
-	}
-	for _, l := range p.Base.Layers {
-		h.Write(l.Directory[:])
-	}
+	h.Write(p.Base.Contents())
 	for _, segment := range p.segments[:n] {
 		fmt.Fprintln(h, segment.ObjectName())
 	}

@@ -3,12 +3,12 @@ package restore
 import (
 	"bytes"
 	"context"
-	"crypto/subtle"
 	"iter"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -240,16 +240,15 @@ func (c *sparingContent) Write(p []byte, off int64) error {
 func (c *sparingContent) flush() error {
 	var needed []archive.Payload
 	for _, w := range c.pending {
-		difference := make([]byte, len(w.Data))
-		zero, err := c.Read(c.ctx, difference, w.Off)
+		has := make([]byte, len(w.Data))
+		zero, err := c.Read(c.ctx, has, w.Off)
 		if err != nil {
 			return err
 		}
 		if zero {
-			clear(difference)
+			clear(has)
 		}
-		subtle.XORBytes(difference, difference, w.Data)
-		for x, same := range archive.BlockRuns(difference, w.Off) {
+		for x, same := range blockrun.Equal(w.Data, has, w.Off, archive.BlockBytes) {
 			if !same {
 				needed = append(needed, archive.Payload{Off: x.Lo, Data: w.Data[x.Lo-w.Off : x.Hi-w.Off]})
 			}

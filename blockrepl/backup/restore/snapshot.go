@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -51,7 +52,8 @@ func PlanSnapshot(ctx context.Context, a *archive.Archive, s archive.Snapshot) (
 	case base != nil || !errors.Is(unusable, objstore.ErrMissing):
 		return nil, fmt.Errorf("snapshot %s: %w", s.Name, unusable)
 	}
-	return nil, objstore.Absent(fmt.Sprintf("the archive has neither a base (full backup) of snapshot %s nor the records up to its number, %d; `blockrepl backup list` shows what can be restored", s.Name, s.Number))
+	return nil, objstore.Absent(fmt.Sprintf("the archive has neither a base (full backup) of snapshot %s nor the records up to its number, %d; `%v` shows what can be restored",
+		s.Name, s.Number, finding.Run("backup list")))
 }
 
 // PlanBaseOnly plans the restore of a base that needs no records.

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -73,7 +74,12 @@ func (d *attended) prepare(ctx context.Context, at *attempt, uuid string) error 
 	case at.lost != nil || there == nil && uuid == "":
 		return d.prepareNew(ctx, at)
 	case there == nil:
-		return refusal("backup restore: no server that answers has a volume with that uuid", "see `blockrepl volume list`")
+		return refusal("backup restore: no server that answers has a volume with that uuid", "see `"+finding.Run("volume list").Text+"`")
+	case there.Clients() > 0:
+		if has := at.ask(ctx, there); has.Done && has.Client == "" { // the fill refuses a volume that a client has written to
+			return &client.CommandError{Code: client.CodeRefused, Cause: client.CauseInUse,
+				Text: fmt.Sprintf("the volume %s holds an earlier restore, which clients are reading", there.Name), Next: "detach them, or choose another name"}
+		}
 	}
 	at.Existed = true
 	d.fillExisting(at, there, option.Settable)
@@ -117,7 +123,6 @@ func (d *attended) prepareNew(ctx context.Context, at *attempt) (err error) {
 			return err
 		}
 	}
-	d.warn(at.plan.Warnings...)
 	return nil
 }
 
@@ -130,7 +135,7 @@ func (at *attempt) checkSameSource(ctx context.Context, partial *client.ClusterV
 	}
 	return &client.CommandError{Code: client.CodeRefused, Cause: client.CauseExists,
 		Text: fmt.Sprintf("%s belongs to a restore of another backup, %.8s", partial.Name, has.SourceUUID),
-		Next: "if nobody needs it: blockrepl volume remove " + partial.Name}
+		Next: "if nobody needs it: " + finding.Run("volume remove", partial.Name).Text}
 }
 
 func (*attended) awaitTurn(context.Context) (end func(), err error) { return func() {}, nil }
@@ -163,7 +168,6 @@ func (d *attended) filled(at *attempt, done *client.FromArchiveReport) {
 		d.tell(client.RestoreUpdate{Filled: true})
 	}
 	d.done = *done
-	d.warn(done.Warnings...)
 	if !at.isNew { // the member has planned the restore
 		at.plan = *done
 	}

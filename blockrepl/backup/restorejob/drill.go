@@ -5,12 +5,13 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // PlanDrill is the dry run of a drill. It has the volume's master check both steps: the restore, and the creation of
 // the scratch volume. v is the master's view of the volume.
 func PlanDrill(ctx context.Context, master Operations, v *client.VolumeStatus, q client.DrillRequest) (r client.DrillReport, err error) {
-	none := &client.CommandError{Code: client.CodeRefused, Cause: client.CauseState, Text: fmt.Sprintf("backup drill: %s has no backup", v.Name), Next: "blockrepl backup status"}
+	none := &client.CommandError{Code: client.CodeRefused, Cause: client.CauseState, Text: fmt.Sprintf("backup drill: %s has no backup", v.Name), Next: finding.Run("backup status").Text}
 	if v.State == client.StateSplitBrain {
 		none.Code = client.CodeSplitBrain
 		none.Next = v.Next
@@ -30,6 +31,6 @@ func PlanDrill(ctx context.Context, master Operations, v *client.VolumeStatus, q
 		return r, none
 	}
 	_, err = master.Create(ctx, scratch, client.CreateRequest{SizeBytes: v.SizeBytes, DataBytes: plan.DataBytes, Servers: v.InSync,
-		Force: q.Force, IgnoreSpace: q.IgnoreSpace, NoMajority: q.NoMajority, DryRun: true})
+		IgnoreSpace: q.IgnoreSpace, NoMajority: q.NoMajority, DryRun: true})
 	return client.DrillReport{Volume: v.Name, Number: plan.Number, Time: plan.Time, SizeBytes: v.SizeBytes, Servers: v.InSync}, err
 }

@@ -199,7 +199,7 @@ func setLate(ctx context.Context, a Operations, volume string, late option.Value
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	for {
-		_, err := a.Set(ctx, volume, late.Set())
+		_, err := a.Set(ctx, volume, late.SetOnNew())
 		if err == nil {
 			return nil
 		}

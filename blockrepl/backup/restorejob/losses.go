@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
 
@@ -24,7 +25,7 @@ func CheckLosses(s *client.ClusterStatus, volume string) error {
 	away, lacksMajority := overview.Away(s)
 	if v != nil {
 		why = append(why, fmt.Sprintf("volume %s exists, but %s", volume, v.Reason))
-		steps = append(steps, fmt.Sprintf("blockrepl volume remove %s --no-majority", volume))
+		steps = append(steps, finding.Run("volume remove", volume, "--no-majority").Text)
 	}
 	if lacksMajority {
 		why = append(why, "a new volume needs a majority of the cluster's servers")
@@ -57,7 +58,7 @@ func retirements(s *client.ClusterStatus, away []string, removed string) (steps 
 		switch {
 		case v.State == client.StateUnreachable:
 		case !survives:
-			removals, restores = append(removals, more...), append(restores, "blockrepl backup restore "+v.Name)
+			removals, restores = append(removals, more...), append(restores, finding.Run("backup restore", v.Name).Text)
 		case len(more) > 0 && len(steps) >= stepsMax:
 			return steps
 		default:
@@ -66,7 +67,7 @@ func retirements(s *client.ClusterStatus, away []string, removed string) (steps 
 	}
 	steps = append(steps, removals...)
 	for _, id := range away {
-		step := fmt.Sprintf("blockrepl server retire %s --no-majority", id)
+		step := finding.Run("server retire", id, "--no-majority").Text
 		if slices.ContainsFunc(s.ClusterVolumes, func(o client.ClusterVolume) bool {
 			return o.Name != removed && o.State == client.StateUnreachable && slices.ContainsFunc(o.Roster, func(m client.MemberStatus) bool { return m.Server == id })
 		}) {

@@ -37,10 +37,6 @@ func OnHost(h *operation.Host) Reach {
 
 // The operations that this package calls.
 var (
-	createOp   = operation.RefTo[client.CreateRequest, client.CreateReport]("volume create")
-	setOp      = operation.RefTo[client.SetRequest, client.SetReport]("volume set")
-	renameOp   = operation.RefTo[client.RenameRequest, client.RenameReport]("volume rename")
-	removeOp   = operation.RefTo[client.RemoveRequest, client.RemoveReport]("volume remove")
 	restoredOp = operation.RefTo[operation.None, client.Restored]("GET /v1/volumes/{name}/restored")
 	planOp     = operation.RefTo[client.FromArchiveRequest, client.FromArchiveReport]("POST /v1/volumes/{name}/plan-restore")
 	restoreOp  = operation.RefTo[client.FromArchiveRequest, client.FromArchiveReport]("backup restore")
@@ -52,18 +48,34 @@ type caller struct {
 	server, uuid string
 }
 
-func call[Report, Request any](ctx context.Context, c caller, op operation.Ref[Request, Report], volume string, q Request) (none Report, err error) {
-	at := operation.At{Volume: volume, Step: true}
+// volumes returns the calls of c, whose At suits any operation.
+func (c caller) volumes() (v operation.Volumes, err error) {
+	v = operation.Volumes{Host: c.host, At: operation.At{Step: true}}
 	if c.server != "" {
-		at.Server, err = record.ParseServerID(c.server)
+		v.At.Server, err = record.ParseServerID(c.server)
 	}
 	if c.uuid != "" && err == nil {
-		err = at.ID.UnmarshalText([]byte(c.uuid))
+		err = v.At.ID.UnmarshalText([]byte(c.uuid))
 	}
 	if err != nil {
-		return none, operation.FailureOf(fmt.Errorf("%w: %w", server.ErrBadRequest, err))
+		return v, operation.FailureOf(fmt.Errorf("%w: %w", server.ErrBadRequest, err))
 	}
-	return operation.Call(ctx, c.host, op, at, q)
+	return v, nil
+}
+
+func call[Report, Request any](ctx context.Context, c caller, op operation.Ref[Request, Report], volume string, q Request) (none Report, err error) {
+	return change(ctx, c, func(v operation.Volumes, ctx context.Context, volume string, q Request) (Report, error) {
+		v.At.Volume = volume
+		return operation.Call(ctx, v.Host, op, v.At, q)
+	}, volume, q)
+}
+
+func change[Report, Request any](ctx context.Context, c caller, do func(operation.Volumes, context.Context, string, Request) (Report, error), volume string, q Request) (none Report, err error) {
+	v, err := c.volumes()
+	if err != nil {
+		return none, err
+	}
+	return do(v, ctx, volume, q)
 }
 
 func (c caller) ClusterStatus(ctx context.Context, detail string) (client.ClusterStatus, error) {
@@ -80,19 +92,19 @@ func (c caller) Restored(ctx context.Context, volume string) (client.Restored, e
 }
 
 func (c caller) Create(ctx context.Context, volume string, q client.CreateRequest) (client.CreateReport, error) {
-	return call(ctx, c, createOp, volume, q)
+	return change(ctx, c, operation.Volumes.Create, volume, q)
 }
 
 func (c caller) Set(ctx context.Context, volume string, q client.SetRequest) (client.SetReport, error) {
-	return call(ctx, c, setOp, volume, q)
+	return change(ctx, c, operation.Volumes.Set, volume, q)
 }
 
 func (c caller) Rename(ctx context.Context, volume string, q client.RenameRequest) (client.RenameReport, error) {
-	return call(ctx, c, renameOp, volume, q)
+	return change(ctx, c, operation.Volumes.Rename, volume, q)
 }
 
 func (c caller) Remove(ctx context.Context, volume string, q client.RemoveRequest) (client.RemoveReport, error) {
-	return call(ctx, c, removeOp, volume, q)
+	return change(ctx, c, operation.Volumes.Remove, volume, q)
 }
 
 func (c caller) PlanRestore(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
@@ -100,7 +112,6 @@ func (c caller) PlanRestore(ctx context.Context, volume string, q client.FromArc
 }
 
 func (c caller) FromArchive(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-	return q.Send(func(q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-		return call(ctx, c, restoreOp, volume, q)
-	})
+	q.CheckSpace = !q.IgnoreSpace
+	return call(ctx, c, restoreOp, volume, q)
 }

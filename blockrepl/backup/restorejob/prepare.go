@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 )
 
@@ -167,13 +168,10 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 	at.Snapshots = at.plan.Snapshots
 	at.RestoredSnapshots = len(at.snapshots().Names)
 	at.note(at.snapshots().Notes...)
-	if at.request.DryRun {
-		at.note(at.plan.Warnings...)
-	}
 	at.note(at.plan.Remarks...)
 	at.note(missingWrites(&at.plan)...)
 	if share := at.plan.Share; share != nil {
-		at.note(fmt.Sprintf("the volume had a share (%s), which a restore does not create; see `blockrepl share list`", sharetext.Summary(share)))
+		at.note(fmt.Sprintf("the volume had a share (%s), which a restore does not create; see `%v`", sharetext.Summary(share), finding.Run("share list")))
 	}
 	if at.NoBackup {
 		at.note("the volume has backup=no, so the archive lacks what was written since that was set")
@@ -211,6 +209,14 @@ func (at *attempt) markPresent(v *client.ClusterVolume) {
 // content.
 func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVolume, has *client.Restored) (err error) {
 	at.way, err = wayInto(there.Name, has, at.plan.SourceUUID, at.q.To, at.Number)
+	// A job for one volume never overwrites a finished restore. If it repeats that restore, it finds its work done.
+	if err == nil && at.way == wayFill && has.Done && at.request.Volume != "" {
+		if has.To != at.q.To {
+			return &client.CommandError{Code: client.CodeRefused, Cause: client.CauseExists,
+				Text: fmt.Sprintf("the volume %s exists, and holds an earlier restore", there.Name), Next: "choose another name"}
+		}
+		at.way = wayKeep
+	}
 	if err == nil && at.RestoredSnapshots > 0 && (at.way != wayKeep || at.lacksSnapshots(has)) {
 		err = fmt.Errorf("the volume %s exists in this cluster, and only a new volume can be restored with snapshots", there.Name)
 	}
@@ -230,7 +236,7 @@ func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVol
 		at.Servers = there.InSync
 		at.Snapshots = at.plan.Snapshots
 		if has.Number < at.plan.Number {
-			at.Notes = []string{fmt.Sprintf("the volume is in use, and began with record number %d of its backup; the archive has reached record number %d since", has.Number, at.plan.Number)}
+			at.Notes = []string{fmt.Sprintf("the volume began with record number %d of its backup; the archive has reached record number %d since", has.Number, at.plan.Number)}
 		}
 		return nil
 	}
@@ -306,7 +312,7 @@ func (at *attempt) preparePartial(ctx context.Context, partial *client.ClusterVo
 		return has.err
 	}
 	if at.way, err = wayInto(at.into, &has.Restored, at.plan.SourceUUID, at.q.To, at.Number); err != nil {
-		return refusal(err.Error(), "if nobody needs it: blockrepl volume remove "+at.into)
+		return refusal(err.Error(), "if nobody needs it: "+finding.Run("volume remove", at.into).Text)
 	}
 	if at.way == wayReplace { // the last attempt stopped before it began to fill
 		at.replaces = append(at.replaces, partial)

@@ -25,8 +25,7 @@ import (
 
 const (
 	rowFormat = 1
-	// snapshotsFormat is the format of a job that restores snapshots too. A server of release 0.5.0 leaves such a job
-	// alone, where it would otherwise take it over and restore no snapshot.
+	// snapshotsFormat is the format of a job that restores snapshots too.
 	snapshotsFormat = 2
 	// hasOutcome is the Version of a volume's row once the volume has an outcome, such as restored or failed.
 	hasOutcome = 1

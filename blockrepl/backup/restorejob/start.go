@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
@@ -197,7 +198,7 @@ func failTaken(t *directory.Metadata, volumes []volumeRow, except *spec) {
 	})
 	for i := range volumes {
 		if v := &volumes[i]; v.isPending() && taken[v.Volume] != "" {
-			v.fail(refusal(fmt.Sprintf("the job %s is restoring the volume", taken[v.Volume]), "wait for that job, or stop it: blockrepl backup restore --cancel "+taken[v.Volume]))
+			v.fail(refusal(fmt.Sprintf("the job %s is restoring the volume", taken[v.Volume]), "wait for that job, or stop it: "+finding.Run("backup restore", "--cancel", taken[v.Volume]).Text))
 		}
 	}
 }
@@ -226,7 +227,7 @@ func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volum
 		return o.report(volumes), nil
 	}
 	if err := checkShare(runningIn(d.Metadata()), o); err != nil {
-		return client.RestoreJob{}, unavailable(err.Error(), "see blockrepl jobs, and try again when one has ended")
+		return client.RestoreJob{}, unavailable(err.Error(), "see "+finding.Run("jobs").Text+", and try again when one has ended")
 	}
 	slot, free := chooseSlot(d.Metadata(), s.server.Wall())
 	if !free {
@@ -263,7 +264,7 @@ func checkShare(running []*spec, next *spec) error {
 func (s *Service) commitSpecs(ctx context.Context, force bool, specs ...directory.Entry) error {
 	err := s.server.Directory().Commit(ctx, force, specs...)
 	if errors.Is(err, dirsync.ErrOvertaken) {
-		return fmt.Errorf("%w: %w; see blockrepl jobs", replica.ErrUnknown, err)
+		return finding.Errorf("%w: %w; see %v", replica.ErrUnknown, err, finding.Run("jobs"))
 	}
 	return err
 }
@@ -349,7 +350,7 @@ func (s *Service) volumesOf(ctx context.Context, o *spec) ([]volumeRow, error) {
 	volumes, missing = o.volumesIn(s.server.Directory().Metadata())
 	if len(missing) > 0 {
 		return nil, unavailable(fmt.Sprintf("the servers that answer lack %d volumes of the job %s", len(missing), o.Job),
-			"start the other servers; or cancel the job, and repeat the restore: blockrepl backup restore --cancel "+o.Job)
+			"start the other servers; or cancel the job, and repeat the restore: "+finding.Run("backup restore", "--cancel", o.Job).Text)
 	}
 	return volumes, nil
 }
@@ -388,7 +389,8 @@ func (s *Service) CheckUnread(ctx context.Context, name string, id record.Volume
 		return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: server %s cannot know whether a restore is reading the backups of %s: %s", replica.ErrRefused, s.server.ID(), name, why))
 	}
 	if job := readerOf(s.server.Directory().Metadata(), id.String()); job != "" {
-		return fault.Because(client.CauseInUse, fmt.Errorf("%w: the job %s is restoring from the backups of %s; wait for it, or stop it: blockrepl backup restore --cancel %[2]s", replica.ErrRefused, job, name))
+		return fault.Because(client.CauseInUse, finding.Errorf("%w: the job %s is restoring from the backups of %s; wait for it, or stop it: %v",
+			replica.ErrRefused, job, name, finding.Run("backup restore", "--cancel", job)))
 	}
 	return nil
 }
@@ -418,7 +420,7 @@ func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest)
 		}
 	}
 	if len(r.Warnings) > 0 && len(ended)+len(r.Planning) == 0 {
-		return r, fmt.Errorf("%w: %s; see blockrepl jobs", server.ErrNotFound, r.Warnings[0])
+		return r, finding.Errorf("%w: %s; see %v", server.ErrNotFound, r.Warnings[0], finding.Run("jobs"))
 	}
 	var answered []record.ServerID
 	if len(ended) > 0 && !q.DryRun {

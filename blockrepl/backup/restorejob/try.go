@@ -78,7 +78,6 @@ func (r *run) filled(at *attempt, done *client.FromArchiveReport) {
 	at.Time = done.Time
 	at.Resumed = done.Resumed
 	at.State = done.State
-	at.note(done.Warnings...)
 	if with := done.WithSnapshots; with != nil {
 		at.RestoredSnapshots = len(with.Names)
 		at.note(with.Notes...)

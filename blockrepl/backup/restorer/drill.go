@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -113,7 +114,7 @@ func (d *drill) run(ctx context.Context) error {
 	if err := d.awaitArchived(ctx, 0); err != nil { // a snapshot older than the first base is not restorable
 		return drillFailure{err}
 	}
-	snapshot, err := d.snapshot(ctx, client.BookmarkRequest{Name: d.name, KeepSeconds: int64(drillSnapshotKeep.Seconds())})
+	snapshot, err := d.snapshot(ctx, client.SnapshotRequest{Name: d.name, KeepSeconds: int64(drillSnapshotKeep.Seconds())})
 	if err != nil {
 		return err
 	}
@@ -148,10 +149,10 @@ func (d *drill) runAsOf(ctx context.Context) error {
 
 // snapshot sends a snapshot request to the volume's master. It locates the master each time, because the master may
 // change during the drill.
-func (d *drill) snapshot(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
+func (d *drill) snapshot(ctx context.Context, q client.SnapshotRequest) (client.Snapshot, error) {
 	at, _ := d.server.Lifecycle().Locate(ctx, d.v.Name(), d.v.UUID()) // on an error the request goes to this server, which reports the reason
 	r, err := server.SnapshotRoute.On(d.v.Name(), d.v.UUID()).Command(ctx, d.server.Relay, cmp.Or(at.Master, d.server.ID()), q)
-	return r.Bookmark, err
+	return r.Snapshot, err
 }
 
 // restore creates the scratch volume, and restores the archived state of that moment into it. It thus takes
@@ -166,8 +167,8 @@ func (d *drill) restore(ctx context.Context, moment string) (*volume.Volume, err
 	}
 	o := volume.Options{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
 	o.Template.DataBytes = max(plan.DataBytes, d.v.DataBytes()) // the plan has only an estimate
-	o.NoMajority = d.request.Force || d.request.NoMajority
-	if o, err = d.server.CreateVolume(ctx, o, d.request.Force || d.request.IgnoreSpace); err != nil {
+	o.NoMajority = d.request.NoMajority
+	if o, err = d.server.CreateVolume(ctx, o, d.request.IgnoreSpace); err != nil {
 		return nil, fmt.Errorf("create the scratch volume: %w", err)
 	}
 	d.scratch = o.UUID
@@ -175,8 +176,7 @@ func (d *drill) restore(ctx context.Context, moment string) (*volume.Volume, err
 	if scratch == nil {
 		return nil, fmt.Errorf("scratch volume %s was removed", d.name)
 	}
-	q.IgnoreSpace = d.request.Force || d.request.IgnoreSpace
-	q.CheckSpace = !q.IgnoreSpace
+	q.IgnoreSpace = d.request.IgnoreSpace
 	r, err := d.FromArchive(ctx, scratch, q)
 	if err != nil {
 		return nil, drillFailure{err}
@@ -193,7 +193,7 @@ func (d *drill) restore(ctx context.Context, moment string) (*volume.Volume, err
 }
 
 // compare returns a drillFailure at the first byte in which the scratch volume differs from the snapshot.
-func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot client.Bookmark) error {
+func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot client.Snapshot) error {
 	old, err := d.v.PointInTime().OpenSnapshot(ctx, snapshot)
 	if err != nil {
 		return err
@@ -252,7 +252,7 @@ func (d *drill) removeLeftovers(ctx context.Context) error {
 	at, _ := d.server.Lifecycle().Locate(ctx, d.name, record.VolumeID{}) // at.ID stays zero if no scratch volume is left
 	if v := d.server.Volume(d.name); v != nil {
 		if table, err := v.Writers(ctx); err == nil && populate.WriterGenerations(table).Client() != "" {
-			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", populate.WriterGenerations(table).CheckUnused(d.name), d.name)
+			return finding.Errorf("%w; rename it, or if nobody needs it: %v", populate.WriterGenerations(table).CheckUnused(d.name), finding.Run("volume remove", d.name))
 		}
 	}
 	return d.cleanUp(ctx, at.ID, 0)
@@ -265,7 +265,7 @@ func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uin
 	defer cancel()
 	var errs []error
 	remove := func(name string, id record.VolumeID) {
-		_, err := server.RemoveRoute.On(name, id).Command(ctx, d.server.Relay, d.server.ID(), client.RemoveRequest{Force: true})
+		_, err := server.RemoveRoute.On(name, id).Command(ctx, d.server.Relay, d.server.ID(), client.RemoveRequest{Disconnect: true, NoMajority: true, AcceptLoss: true})
 		if e, refused := errors.AsType[*client.CommandError](err); err != nil && !(refused && e.Code == client.CodeNotFound) {
 			errs = append(errs, fmt.Errorf("remove volume %s: %w", name, err))
 		}
@@ -278,9 +278,9 @@ func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uin
 			remove(e.Aside(e.Name), record.VolumeID{})
 		}
 	}
-	isOurs := func(b client.Bookmark) bool { return b.Name == d.name && (number == 0 || b.Seq == number) }
-	if list := d.v.PointInTime().AllSnapshots(ctx); slices.ContainsFunc(list.Bookmarks, isOurs) {
-		if _, err := d.snapshot(ctx, client.BookmarkRequest{Name: d.name, Remove: true}); err != nil {
+	isOurs := func(b client.Snapshot) bool { return b.Name == d.name && (number == 0 || b.Seq == number) }
+	if list := d.v.PointInTime().AllSnapshots(ctx); slices.ContainsFunc(list.Snapshots, isOurs) {
+		if _, err := d.snapshot(ctx, client.SnapshotRequest{Name: d.name, Remove: true}); err != nil {
 			errs = append(errs, fmt.Errorf("remove snapshot %s: %w", d.name, err))
 		}
 	}

@@ -129,7 +129,7 @@ func TestCanceledDrillCleansUp(t *testing.T) {
 func TestDrillRemovesTheLeftoversOfACrash(t *testing.T) {
 	withArchivedVolume(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
 		name := client.DrillName(c.Vol(0).UUID().String())
-		if _, err := servertest.Command[client.BookmarkReport](t.Context(), c.Vol(0), "bookmark", `{"name":"`+name+`"}`); err != nil {
+		if _, err := servertest.Command[client.SnapshotReport](t.Context(), c.Vol(0), "bookmark", `{"name":"`+name+`"}`); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := c.Servers[0].CreateVolume(t.Context(), volume.Options{Name: name, Size: c.Volume.Size, Servers: c.Volume.Servers}, false); err != nil {

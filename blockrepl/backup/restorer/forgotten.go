@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -21,9 +21,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the plan of a restore, or of a backup that is opened. Does: finds out whether the living volume
-// contradicts the state that the archive gives (rule E2). Goes to: a refusal that lists both candidates (promise 15), or
-// a remark if the request can mean only the archived state.
+// Comes from: the plan of a restore, or of a backup that is opened. Does: checks that the state lies on the branch that
+// has the volume's name (rules F3 and F4). Goes to: a refusal that lists the candidates (promise 15), or a remark if the
+// request can mean only the archived state.
 
 // forgottenRoute asks a volume's master for its objection to an archived state. Other servers answer with none.
 var forgottenRoute = relay.Route[archivedState, objection]{Path: "/peer/archive/forgotten"}
@@ -42,15 +42,15 @@ type archivedState struct {
 	Sum      uint64          `json:"sum,string"`
 	Time     int64           `json:"time,string"` // in ns since 1970
 	Epochs   []archive.Epoch `json:"epochs,omitempty"`
+	Forked   bool            `json:"forked,omitempty"` // the state needs a master that vouches for it
 }
 
 // objection says that a server lacks an archived record, or has another snapshot under an archived snapshot's name.
 type objection struct {
-	Server string `json:"server,omitempty"` // "" if there is no objection
-	Leased bool   `json:"leased,omitempty"` // the server is a master with a lease, so clients see its state
-	// Time is that of the server's own snapshot, or of its first record that is younger than the archived one. It is in
-	// ns since 1970, and 0 if unknown.
-	Time int64 `json:"time,string"`
+	Server  string `json:"server,omitempty"`  // "" if there is no objection
+	Leased  bool   `json:"leased,omitempty"`  // the server is a master with a lease, so clients see its state
+	Vouches bool   `json:"vouches,omitempty"` // such a master has the record, or judges the snapshot's name
+	Time    int64  `json:"time,string"`       // of the server's own snapshot, in ns since 1970
 }
 
 func (s *Service) serveForgotten(ctx context.Context, q archivedState) (objection, error) {
@@ -64,18 +64,22 @@ func (s *Service) serveForgotten(ctx context.Context, q archivedState) (objectio
 // was cut off and replaced also lacks archived records: those of its successor.
 func confirmedObjection(ctx context.Context, self record.ServerID, v *volume.Volume, q archivedState) objection {
 	o := objectionOf(self, v, q)
-	if o.Server != "" {
+	if o.Server != "" || q.Forked {
 		ctx, cancel := context.WithTimeout(ctx, forgottenWait/2)
 		defer cancel()
 		v.RenewLease(ctx)
 		o.Leased = v.State().Leased
+	}
+	if log := v.Journal(); o.Leased && log != nil {
+		own, err := log.Position(q.Number)
+		o.Vouches = q.Snapshot != "" || err == nil && own.Sum == q.Sum
 	}
 	return o
 }
 
 func objectionOf(self record.ServerID, v *volume.Volume, q archivedState) (o objection) {
 	if q.Snapshot == "" && uploader.HasForgotten(v, record.Pos{Seq: q.Number, Sum: q.Sum}, q.Epochs) {
-		return objection{Server: self.String(), Time: firstTimeAfter(v, q.Time)}
+		return objection{Server: self.String()}
 	}
 	if q.Snapshot == "" || !v.State().Serving || v.SnapshotStore == nil {
 		return o
@@ -91,24 +95,6 @@ func objectionOf(self record.ServerID, v *volume.Volume, q archivedState) (o obj
 		o = objection{Server: self.String(), Time: b.Time}
 	}
 	return o
-}
-
-// firstTimeAfter returns the time of v's first record after the time ns. It returns 0 if there is no such record, or if
-// that record may have been trimmed.
-func firstTimeAfter(v *volume.Volume, ns int64) int64 {
-	timeOf := func(seq int) int64 {
-		recs, err := v.Records(record.Seq(seq), record.Seq(seq), 1, 0)
-		if err != nil || len(recs) == 0 {
-			return 0
-		}
-		return recs[0].Time
-	}
-	last := int(v.State().Committed)
-	before := sort.Search(last, func(i int) bool { return timeOf(i+1) > ns })
-	if before == 0 || before == last || timeOf(before) == 0 {
-		return 0
-	}
-	return timeOf(before + 1)
 }
 
 // findObjection returns the objection of the volume's master, or else that of this server's copy.
@@ -134,41 +120,105 @@ func findObjection(ctx context.Context, s *server.Server, q archivedState) (o ob
 	return o
 }
 
-// checkForgotten refuses a plan that the volume's master contradicts, unless the request can mean only the archived
-// state. It then returns a remark. source is the requested name or id. fixed is set if something other than w has chosen
-// a past state.
-func (w *wanted) checkForgotten(ctx context.Context, s *server.Server, plan *planned, source string, fixed bool) (remarks []string, _ error) {
+// checkBranch refuses a plan that lies beyond a fork, unless the request has chosen the branch or the volume's master
+// vouches for it. It returns remarks that name the other branches. source and fixed are as for judge.
+func (w *wanted) checkBranch(ctx context.Context, s *server.Server, plan *planned, source string, fixed bool) (remarks []string, err error) {
 	end := plan.moment(plan.End)
-	if plan.snapshot == "" && end.Sum == 0 { // no record to compare
+	if w.sum != 0 || plan.snapshot == "" && end.Sum == 0 { // a person has chosen, or there is no record to compare
 		return nil, nil
 	}
-	id, name := plan.from.Volume, plan.from.Name
-	q := archivedState{Volume: id, Snapshot: plan.snapshot, Number: end.Seq, Sum: end.Sum, Time: end.Time}
-	if plan.snapshot == "" && plan.ofClone == nil { // a clone's plan has the origin's manifest
+	q := archivedState{Volume: plan.from.Volume, Snapshot: plan.snapshot, Number: end.Seq, Sum: end.Sum, Time: end.Time}
+	var fork *archive.Fork
+	var others []archive.TimedPos
+	switch {
+	case plan.ofClone != nil: // a clone's plan has the origin's manifest
+	case plan.snapshot != "": // both branches may have a snapshot of that name
+		if fork, err = plan.Archive.FindFork(ctx); archive.IsUnreadable(err) { // a snapshot's own base needs no manifest
+			err = nil
+		}
+		q.Forked = fork != nil && end.Seq > fork.Shared.Seq
+	default:
+		fork, err = plan.Fork(ctx)
 		q.Epochs = plan.Manifest.Epochs
+		q.Forked = fork != nil && !w.isUpTo(fork.Shared)
+		if q.Forked { // the plan may end at a record that all branches have
+			q.Number, q.Sum = fork.Ends[0].Seq, fork.Ends[0].Sum
+		}
+		for _, p := range plan.Abandoned() {
+			others = append(others, archive.TimedPos{Pos: p.To, Time: p.Time})
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("search the archive for another branch of volume %s: %w", plan.from.Name, err)
 	}
 	o := findObjection(ctx, s, q)
-	if o.Server == "" {
-		return nil, nil
+	if q.Forked && !o.Vouches {
+		if err := refuseBeyond(fork, plan, source); err != nil {
+			return nil, fault.Because(client.CauseAmbiguous, err)
+		}
 	}
+	if q.Forked {
+		others = append(others, fork.Ends[1:]...)
+	}
+	for _, other := range others {
+		remarks = append(remarks, fmt.Sprintf("the archive has another branch of the volume, which ends at %s; to get its writes: %s",
+			archive.FormatMoment(other.Time), archive.RestoreBranch(q.Volume, other.Pos)))
+	}
+	if o.Server == "" {
+		return remarks, nil
+	}
+	remark, err := w.judge(o, plan, source, fixed)
+	return append(remarks, remark), err
+}
+
+// refuseBeyond refuses a plan beyond a fork, unless it is for a snapshot and source is the volume's id.
+func refuseBeyond(fork *archive.Fork, plan *planned, source string) error {
+	err := fmt.Errorf("%w: volume %s: %s", replica.ErrRefused, plan.from.Name, fork.Error())
+	switch {
+	case plan.snapshot == "":
+		return err
+	case isID(source, plan.from.Volume):
+		return nil
+	}
+	taken := client.FormatTime(time.Unix(0, plan.moment(plan.End).Time))
+	return fmt.Errorf("%w; for the archived snapshot of %s, restore with --source %s --at %s", err, taken, plan.from.Volume, plan.snapshot)
+}
+
+// isID reports whether source names a volume by its id.
+func isID(source string, id record.VolumeID) bool {
+	return len(source) >= shortIDDigits && strings.HasPrefix(id.String(), source)
+}
+
+// isUpTo reports whether the wanted moment is a number or a time no later than a record.
+func (w *wanted) isUpTo(last archive.TimedPos) bool {
+	if w.Seq != 0 {
+		return record.Seq(w.Seq) <= last.Seq
+	}
+	return !w.Time.IsZero() && w.Time.UnixNano() <= last.Time
+}
+
+// judge refuses a plan to which the volume's master objects, unless the request can mean only the archived state. It then
+// returns a remark. source is the requested name or id. fixed is set if something other than w has chosen a past state.
+func (w *wanted) judge(o objection, plan *planned, source string, fixed bool) (string, error) {
+	id, name, end := plan.from.Volume, plan.from.Name, plan.moment(plan.End)
 	archived := client.FormatTime(time.Unix(0, end.Time))
 	var remark, flags string
 	if plan.snapshot != "" {
 		remark = fmt.Sprintf("the archive's snapshot %s is not the one that volume %s has under that name on server %s, which was taken at %s",
 			plan.snapshot, name, o.Server, client.FormatTime(time.Unix(0, o.Time)))
 		flags = fmt.Sprintf("--source %s --at %s", id, plan.snapshot)
-		fixed = fixed || len(source) >= shortIDDigits && strings.HasPrefix(id.String(), source)
+		fixed = fixed || isID(source, id)
 	} else {
 		remark = fmt.Sprintf("this state has writes that volume %s does not have on server %s; they may be writes that a promotion gave up, the other side's writes of a split brain, or the forgotten writes of servers that were put back in time; see docs/servers/damage.md", name, o.Server)
-		// An id does not choose here, because both histories have the same id, and jobs ask by id for what a user has named.
+		// An id does not choose here, because both branches have the same id, and jobs ask by id for what a user has named.
 		flags = fmt.Sprintf("--source %s --at %d", id, end.Seq)
-		fixed = fixed || w.Seq != 0 || w.precedesReturn(plan, o)
+		fixed = fixed || w.Seq != 0
 	}
 	if fixed || !o.Leased {
-		return []string{remark}, nil
+		return remark, nil
 	}
-	return nil, fault.Because(client.CauseAmbiguous, fmt.Errorf("%w: %s; for the volume's own state, try again when its backup has caught up, which `blockrepl status %s` shows; for the archived state of %s, restore with %s",
-		replica.ErrRefused, remark, name, archived, flags))
+	return "", fault.Because(client.CauseAmbiguous, finding.Errorf("%w: %s; for the volume's own state, try again when its backup has caught up, which `%v` shows; for the archived state of %s, restore with %s",
+		replica.ErrRefused, remark, finding.Run("status", name), archived, flags))
 }
 
 // CheckSnapshotName refuses q if it names a snapshot of the archived volume id, and the living volume has reused that
@@ -184,17 +234,7 @@ func CheckSnapshotName(ctx context.Context, s *server.Server, q *client.ResolveB
 		return nil
 	}
 	if err == nil {
-		_, err = w.checkForgotten(ctx, s, plan, q.Name, !q.AsOf.IsZero())
+		_, err = w.checkBranch(ctx, s, plan, q.Name, !q.AsOf.IsZero())
 	}
 	return err
-}
-
-// precedesReturn reports whether the wanted time lies before the volume went back, as far as records show: either the
-// archived history reaches that time, or the master's own history begins later.
-func (w *wanted) precedesReturn(plan *planned, o objection) bool {
-	if w.Time.IsZero() {
-		return false
-	}
-	at := w.Time.UnixNano()
-	return at < o.Time || len(plan.Manifest.Timelines) > 0 && at <= plan.Manifest.End().Time
 }

@@ -22,20 +22,16 @@ import (
 // volume's backups. To those that the archive shows, it adds the restored volumes that the archive does not describe yet
 // (rule H4). Goes to: package archive, which adds the pins of the readers.
 
-// needsRoute asks a server from which states of an archived volume its volumes began. A server of 0.5.0 also names its
-// readers, because it does not always pin what they read.
+// needsRoute asks a server from which states of an archived volume its volumes began.
 var needsRoute = relay.Route[needsRequest, []retention.Need]{Path: "/peer/archive/needs"}
 
 type needsRequest struct {
 	Source record.VolumeID `json:"source"`
-	// ReadsPins is not set by a server of 0.5.0, which prunes without looking at the pins in the archive.
+	// ReadsPins is always set, because a server of 0.6.0 would otherwise search the archive for the pins and name them too.
 	ReadsPins bool `json:"reads_pins,omitempty"`
 }
 
-func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []retention.Need, _ error) {
-	if o := s.server.Uploader().Options(); o != nil && !q.ReadsPins {
-		list = s.needsForOldServer(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: q.Source}, o.Keep)
-	}
+func (s *Service) localNeeds(_ context.Context, q needsRequest) (list []retention.Need, _ error) {
 	for _, v := range s.server.Volumes() {
 		st := v.State()
 		standby := cmp.Or(v.Standby(), &writers.Standby{})
@@ -48,17 +44,6 @@ func (s *Service) localNeeds(ctx context.Context, q needsRequest) (list []retent
 		}
 	}
 	return list, nil
-}
-
-// needsForOldServer returns the needs of readers and clones, which a server of 0.5.0 cannot find in the archive. It ignores
-// errors, because that server takes a failed call for one without needs.
-func (s *Service) needsForOldServer(ctx context.Context, a *archive.Archive, keep retention.Keep) []retention.Need {
-	list, _ := retention.Readers(ctx, a)
-	if c, err := s.catalog.get(ctx, a); err == nil {
-		clones, _ := retention.Clones(ctx, c, a, keep)
-		list = append(list, clones...)
-	}
-	return list
 }
 
 // isRecoveredFrom reports whether the cluster's directory says that volume id was recovered from an image of volume

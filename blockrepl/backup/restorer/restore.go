@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -59,7 +61,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, err
 	}
 	if err := populate.WriterGenerations(table).CheckUnused(v.Name()); err != nil {
-		return r, fmt.Errorf("%w, and a restore never overwrites such a volume; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
+		return r, finding.Errorf("%w, and a restore never overwrites such a volume; restore it under another name: %v; or roll it back: blockrepl snapshot rollback %s@NAME|TIME",
+			err, finding.Run("backup restore", "NEW", "--source", cmp.Or(q.Volume, v.Name())), v.Name())
 	}
 	if q.As != nil {
 		if err := s.checkFinal(ctx, v, q.As); err != nil {
@@ -75,7 +78,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	}
 	inStages := q.WithSnapshots && resumable(v) && (len(plan.series) > 1 || hasRestoredSnapshots(v) || size < r.VolumeBytes)
 	if need := r.VolumeBytes; size < need && !inStages {
-		return r, fmt.Errorf("%w: volume %s has %d bytes, and the archived volume had %d; enlarge it first: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
+		return r, finding.Errorf("%w: volume %s has %s, and the archived volume had %s; enlarge it first: %v",
+			replica.ErrRefused, v.Name(), units.Bytes(size), units.Bytes(need), finding.Run("volume resize", v.Name(), fmt.Sprint(need)))
 	}
 	r.VolumeBytes = max(r.VolumeBytes, size)
 	job, endJob := s.populate.StartJob(ctx, writers.JobRestore, plan.from.Volume, r.Number, q.To)
@@ -83,9 +87,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err := s.populate.Admit(ctx, v, table, &job); err != nil {
 		return r, err
 	}
-	run := &restoration{Service: s, v: v, plan: plan, job: job, report: &r, ignoreSpace: ignoresSpace(ctx, &q), inStages: inStages}
+	run := &restoration{Service: s, v: v, plan: plan, job: job, report: &r, ignoreSpace: q.IgnoreSpace, inStages: inStages}
 	if q.DryRun {
-		run.warnOfJournalLoad(ctx, run.dataBytes(ctx))
 		return r, nil
 	}
 	by := s.server.Uploader().Pinner(archive.Restoring, v.Name())
@@ -114,7 +117,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	}
 	r.Seconds = time.Since(began).Seconds()
 	if run.v != nil {
-		run.v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", r.From, "number", r.Number, "time", r.Time}})
+		run.v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", r.From, "number", r.Number, "time", client.FormatTime(r.Time)}})
 	}
 	return r, nil
 }
@@ -148,7 +151,6 @@ func (r *restoration) throughJournal(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	r.warnOfJournalLoad(ctx, dataBytes)
 	if r.inStages {
 		err = r.loadSeries(ctx)
 	} else {
@@ -313,7 +315,7 @@ func (r *restoreSink) Zero(off, n int64) error {
 
 func (r *restoreSink) Resize(size int64) error {
 	if size > r.size {
-		return fmt.Errorf("%w: the volume has %d bytes, but the archived volume grew to %d: enlarge it first", replica.ErrRefused, r.size, size)
+		return fmt.Errorf("%w: the volume has %s, but the archived volume grew to %s: enlarge it first", replica.ErrRefused, units.Bytes(r.size), units.Exact(size))
 	}
 	r.had = size
 	return nil

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/staging"
@@ -26,9 +27,9 @@ const (
 
 var errBadBatch = errors.New("malformed batch of a restore")
 
-// appendChange appends a write or a trim to a batch.
-func appendChange(b []byte, c image.Change) []byte {
-	codec, stored := record.Pack(c.Data)
+// appendChange appends a write or a trim to a batch, which will wait for the network for about wait.
+func appendChange(b []byte, c image.Change, wait time.Duration) []byte {
+	codec, stored := record.PackUpTo(c.Data, max(record.CodecS2, record.CodecFor(wait, batchBytes)))
 	le := binary.LittleEndian
 	b = le.AppendUint32(le.AppendUint64(le.AppendUint64(b, uint64(c.Off)), uint64(c.Len)), uint32(len(stored)))
 	b = append(append(b, byte(codec)), stored...)

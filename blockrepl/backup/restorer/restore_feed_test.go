@@ -23,7 +23,7 @@ func TestBatchKeepsItsBytes(t *testing.T) {
 		"6e" + "01000000000000000000000000000000" + "02000000000000000000000000000000" + "0700000000000000" + "0100" + "01"
 	want := &staging.Batch{Key: record.VolumeID{1}, Volume: record.VolumeID{2}, Number: 7, Note: "n", Last: true, Changes: []image.Change{
 		{Kind: record.KindWrite, Off: 512, Len: 2, Data: []byte("hi")}, {Kind: record.KindTrim, Off: 4096, Len: 8192}}}
-	b := endBatch(appendChange(appendChange(nil, want.Changes[0]), want.Changes[1]), want)
+	b := endBatch(appendChange(appendChange(nil, want.Changes[0], 0), want.Changes[1], time.Second), want)
 	if got, err := decodeBatch(b); hex.EncodeToString(b) != golden || err != nil || fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("%x decodes as %v, %v", b, got, err)
 	}

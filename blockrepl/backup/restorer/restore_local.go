@@ -13,7 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
@@ -185,6 +184,9 @@ func (r *restoration) newFeed(ctx context.Context, p *populate.Partial) *feed {
 			step = step.Within(batchTimeouts * r.server.Host().PeerTimeout)
 		}
 		_, err := step.Call(ctx, r.server.Relay, to, batch)
+		if to != f.self {
+			f.linkWait.Store(int64(r.server.Host().Links.Wait(to)))
+		}
 		return err
 	}
 	return f
@@ -217,7 +219,6 @@ func (r *restoration) beginStagingImages(ctx context.Context, p *populate.Partia
 		}
 		f.note(id, err)
 	}
-	r.report.Warnings = r.spaceWarnings(ctx, f.servers, storage.Load{Volume: r.v.UUID(), DataBytes: start.DataBytes})
 	_, err := f.left()
 	return err
 }

@@ -15,8 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
@@ -60,7 +59,6 @@ func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.From
 	if err == nil {
 		r.DataBytes, err = plan.DataBytes(ctx)
 		r.DataBytes = min(cmp.Or(plan.cost.Data, r.DataBytes), r.VolumeBytes)
-		r.Warnings = s.spaceWarnings(ctx, s.server.Directory().View().Where(directory.Seen.Works), storage.Load{DataBytes: r.DataBytes, JournalBytes: plan.cost.Old})
 	}
 	return r, err
 }
@@ -87,7 +85,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		return nil, r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	if w.sum != 0 && q.WithSnapshots {
-		return nil, r, fmt.Errorf("%w: --with-snapshots does not go with --at %s, because the archive lists the snapshots of only one history", server.ErrBadRequest, q.To)
+		return nil, r, fmt.Errorf("%w: --with-snapshots does not go with --at %s, because the archive lists the snapshots of only one branch", server.ErrBadRequest, q.To)
 	}
 	w.near = near
 	var suspects []record.VolumeID
@@ -147,22 +145,16 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	r.ReadBytes = plan.ReadBytes()
 	r.Unfinished = plan.Shortfall()
 	if doubt := plan.Doubt(plan.from.Manifest); doubt != "" && plan.ofClone == nil {
+		if plan.Difference(plan.from.Manifest) != nil && !q.AcceptLoss {
+			return nil, r, errDiffers(doubt, answer.Volume, q)
+		}
 		r.Remarks = append(r.Remarks, doubt)
 	}
-	remarks, err := w.checkForgotten(ctx, s, plan, query.Name, r.Baseless != "" || !q.AsOf.IsZero())
+	remarks, err := w.checkBranch(ctx, s, plan, query.Name, r.Baseless != "" || !q.AsOf.IsZero())
 	if err != nil {
 		return nil, r, err
 	}
 	r.Remarks = append(r.Remarks, remarks...)
-	if plan.snapshot == "" && plan.ofClone == nil {
-		rivals, err := plan.Rivals(ctx)
-		if err != nil {
-			r.Remarks = append(r.Remarks, "the archive may have a second history of the volume, which cannot be read: "+err.Error())
-		}
-		for _, rival := range rivals {
-			r.Remarks = append(r.Remarks, plan.Archive.TwoHistories(&rival))
-		}
-	}
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
 	}
@@ -173,6 +165,23 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		}
 	}
 	return plan, r, nil
+}
+
+// errDiffers refuses a backup of volume id that a comparison has found wrong. It advises a whole command, because a drill
+// and the page cannot accept the loss.
+func errDiffers(doubt string, id record.VolumeID, q *client.FromArchiveRequest) error {
+	words := []string{"NEW", "--source", id.String()}
+	if q.To != "" {
+		words = append(words, "--at", q.To)
+	}
+	if !q.AsOf.IsZero() {
+		words = append(words, "--as-of", q.AsOf.UTC().Format(time.RFC3339Nano))
+	}
+	if q.WithSnapshots {
+		words = append(words, "--with-snapshots")
+	}
+	return fault.Because(client.CauseDamaged, finding.Errorf("%w: %s; restore another moment, or this backup as it is: %v",
+		replica.ErrRefused, doubt, finding.Run("backup restore", append(words, "--accept-loss")...)))
 }
 
 // readCatalog reads as much of the archive's catalog as is needed to resolve name. It leaves out the destination volume
@@ -218,7 +227,7 @@ func checkDescription(e *inventory.Entry) error {
 // state.
 type wanted struct {
 	client.Moment
-	sum      uint64 // the checksum of record Seq, if the request chooses among several histories
+	sum      uint64 // the checksum that ends a branch, if the request chooses one
 	snapshot string
 	now      time.Time
 	near     bool // first try to plan with the short listings of archive.Archive.Near
@@ -237,7 +246,7 @@ func parseWanted(to string, now time.Time) (w wanted, err error) {
 		return w, pointintime.CheckNotFuture(w.Moment, now)
 	case errors.Is(err, client.ErrUnclearTime):
 		return w, err
-	case client.ValidBookmark(to):
+	case client.ValidSnapshot(to):
 		return wanted{snapshot: to}, nil
 	}
 	return w, fmt.Errorf("an archive has no %q: want a snapshot's name, a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", to)
@@ -282,8 +291,8 @@ func planOrigin(ctx context.Context, a *archive.Archive, c *inventory.Catalog, a
 		return nil, err
 	}
 	if max(seen.Sub(began), e.Written.Sub(began)) > baselessMax {
-		return nil, fmt.Errorf("%w; to restore the state with which the volume was restored or activated at %s, without any later write: blockrepl backup restore NEW --source %.8s --at %s",
-			noBase, client.FormatTime(began), origin.Volume, cmp.Or(origin.Snapshot, fmt.Sprint(origin.Number)))
+		return nil, finding.Errorf("%w; to restore the state with which the volume was restored or activated at %s, without any later write: %v",
+			noBase, client.FormatTime(began), finding.Run("backup restore", "NEW", "--source", fmt.Sprintf("%.8s", origin.Volume), "--at", cmp.Or(origin.Snapshot, fmt.Sprint(origin.Number))))
 	}
 	w := wanted{Moment: client.Moment{Seq: uint64(origin.Number)}, snapshot: origin.Snapshot}
 	plan, err := w.plan(ctx, &archive.Archive{Store: a.Store, Key: a.Key, Volume: origin.Volume}, c.Entry(origin.Volume))
@@ -330,7 +339,7 @@ func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *inventory.En
 		return &planned{Plan: plan, from: e, size: snapshot.Size, snapshot: w.snapshot}, err
 	case w.sum != 0:
 		plan, err = restore.PlanPosition(ctx, a, record.Pos{Seq: number, Sum: w.sum})
-		number = 0 // like the newest state, the end of a history gives the state before an unfinished fill
+		number = 0 // like the newest state, the end of a branch gives the state before an unfinished fill
 	case number == 0 && !w.Time.IsZero():
 		plan, err = restore.PlanAt(ctx, a, w.Time, w.now)
 	default:

@@ -12,6 +12,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -79,6 +81,25 @@ func TestRestoreWhoseLastStepIsRefusedIsIncomplete(t *testing.T) {
 	})
 }
 
+// Bug: the manifest could come first. The restored volume then counted as a stranger, which made its name ambiguous.
+func TestRestoredVolumeEntersTheArchiveOnlyWithItsOrigin(t *testing.T) {
+	withArchive(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
+		wantVolumes := func(want int) {
+			t.Helper()
+			time.Sleep(10 * time.Minute) // virtual time
+			store, _ := b.Copy()
+			if all, err := inventory.ReadCatalog(t.Context(), store, nil); err != nil || len(all.Entries) != want {
+				t.Fatalf("the archive has %+v (%v), want %d volumes", all, err, want)
+			}
+		}
+		c.Before("create-clone", func() { b.SetFaults(archivetest.Faults{Denies: objstore.DescriptionsDir}, 0, 1) })
+		c.Must(c.Operator(0).StartRestoreJob(t.Context(), client.RestoreJobRequest{SourceUUID: c.Vol(0).UUID().String(), Volume: "new"}))
+		wantVolumes(1)
+		b.SetFaults(archivetest.Faults{}, 0, 1)
+		wantVolumes(2)
+	})
+}
+
 func TestRestoreNeedsSpaceOnlyForTheData(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -123,7 +144,7 @@ func TestRestoreThatIsRefusedAfterItsTakeoverIsIncomplete(t *testing.T) {
 			}
 			return serve()
 		})
-		_, err := c.Operator(0).FromArchive(t.Context(), "new.partial", client.FromArchiveRequest{Volume: "vol0", CheckSpace: true, As: &client.FinalVolume{Name: "new"}})
+		_, err := c.Operator(0).FromArchive(t.Context(), "new.partial", client.FromArchiveRequest{Volume: "vol0", As: &client.FinalVolume{Name: "new"}})
 		wantCode(t, err, client.CodeIncomplete, "holds an unfinished restore")
 	})
 }

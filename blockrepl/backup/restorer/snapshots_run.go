@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -27,7 +28,7 @@ import (
 // snapshots, oldest first, and takes each snapshot again. Goes to: the volume's log, through snapshots_steps.go.
 //
 // Each stage is a fill of its own (rule H2), and one record both ends that fill and takes the snapshot. So the states in
-// between are no moments, and a snapshot is whole, also in the eyes of a server of release 0.5.0.
+// between are no moments, and a snapshot is whole.
 //
 // The snapshots are the progress. A later run, at any member, keeps those that begin its own plan, takes the content back
 // to the last of them, and continues there. Within the first stage, which is the longest, it uses a note in the roster.
@@ -46,8 +47,8 @@ func checkSnapshotsOf(v *volume.Volume, earlier *populate.Job, plan *planned) er
 	case len(plan.snapshotStages()) > 0 && !resumable(v):
 		return fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s exists, and only a new volume can be restored with snapshots; choose another name", replica.ErrRefused, v.Name()))
 	case hasRestoredSnapshots(v) && (plan.series == nil || earlier == nil || earlier.Source != plan.from.Volume):
-		return fmt.Errorf("%w: volume %s holds an unfinished restore with snapshots; repeat that restore with --with-snapshots; or give it up: blockrepl volume remove %[2]s",
-			replica.ErrRefused, v.Name())
+		return finding.Errorf("%w: volume %s holds an unfinished restore with snapshots; repeat that restore with --with-snapshots; or give it up: %v",
+			replica.ErrRefused, v.Name(), finding.Run("volume remove", v.Name()))
 	}
 	return nil
 }
@@ -109,12 +110,12 @@ func (r *restoration) loadStages(ctx context.Context, earlier *populate.Job) err
 	return r.checkKept(ctx)
 }
 
-func isCopyOf(s archive.Snapshot) func(client.Bookmark) bool {
-	return func(b client.Bookmark) bool { return b.Name == s.Name && b.Time.Equal(s.Time) }
+func isCopyOf(s archive.Snapshot) func(client.Snapshot) bool {
+	return func(b client.Snapshot) bool { return b.Name == s.Name && b.Time.Equal(s.Time) }
 }
 
 // keptStages returns the volume's snapshots that stand for the first stages, without a gap.
-func keptStages(stages restore.Series, have []client.Bookmark) (kept []client.Bookmark) {
+func keptStages(stages restore.Series, have []client.Snapshot) (kept []client.Snapshot) {
 	for _, stage := range stages {
 		i := slices.IndexFunc(have, isCopyOf(stage.Snapshot))
 		if i < 0 {
@@ -127,18 +128,18 @@ func keptStages(stages restore.Series, have []client.Bookmark) (kept []client.Bo
 
 // keepSnapshots returns the snapshots of earlier runs with which this run can continue. It gives them the holds that the
 // archive shows now, and removes the other named snapshots.
-func (r *restoration) keepSnapshots(ctx context.Context) ([]client.Bookmark, error) {
+func (r *restoration) keepSnapshots(ctx context.Context) ([]client.Snapshot, error) {
 	if _, err := r.v.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	list := r.v.PointInTime().AllSnapshots(ctx)
-	if err := pointintime.CheckAdminHolds(ctx, r.v.Name(), pointintime.WithMissing(list).Bookmarks...); err != nil {
+	if err := pointintime.CheckAdminHolds(ctx, r.v.Name(), pointintime.WithMissing(list).Snapshots...); err != nil {
 		return nil, err
 	}
-	kept := keptStages(r.plan.snapshotStages(), list.Bookmarks)
-	for _, b := range slices.Concat(list.Bookmarks, list.Missing) {
+	kept := keptStages(r.plan.snapshotStages(), list.Snapshots)
+	for _, b := range slices.Concat(list.Snapshots, list.Missing) {
 		var err error
-		switch i := slices.IndexFunc(kept, func(o client.Bookmark) bool { return o.Name == b.Name }); {
+		switch i := slices.IndexFunc(kept, func(o client.Snapshot) bool { return o.Name == b.Name }); {
 		case i < 0 && !b.Automatic:
 			err = r.commitMark(ctx, writers.Snapshot{Name: b.Name, Remove: true}.Mark())
 		case i >= 0 && b.Held != r.plan.series[i].Snapshot.Held:
@@ -179,7 +180,7 @@ func (r *restoration) writeFirstStage(ctx context.Context, to *growingContent) (
 }
 
 // revert takes the content back to the volume's own snapshot b.
-func (r *restoration) revert(ctx context.Context, to *growingContent, b client.Bookmark) error {
+func (r *restoration) revert(ctx context.Context, to *growingContent, b client.Snapshot) error {
 	old, err := r.v.PointInTime().OpenSnapshot(ctx, b)
 	if err != nil {
 		return err
@@ -237,15 +238,15 @@ func markOfSnapshot(s archive.Snapshot, writer record.Seq, now time.Time) writer
 	return b
 }
 
-// checkKept returns an error if the volume lacks one of the planned snapshots, which a full disk may have cost.
+// checkKept returns an error if the volume lacks one of the planned snapshots.
 func (r *restoration) checkKept(ctx context.Context) error {
 	if _, err := r.v.Confirm(ctx); err != nil {
 		return err
 	}
-	have := r.v.PointInTime().AllSnapshots(ctx).Bookmarks
+	have := r.v.PointInTime().AllSnapshots(ctx).Snapshots
 	for _, stage := range r.plan.snapshotStages() {
 		if s := stage.Snapshot; !slices.ContainsFunc(have, isCopyOf(s)) && !isExpired(s, r.server.Wall()) {
-			return fmt.Errorf("no server has kept snapshot %s; for the cause see `blockrepl events %s`", s.Name, r.v.Name())
+			return finding.Errorf("no server has kept snapshot %s; for the cause see `%v`", s.Name, finding.Run("events", r.v.Name()))
 		}
 	}
 	return nil

@@ -31,7 +31,7 @@ type growRequest struct {
 }
 
 // hereOrAtMaster runs a step on this server, or on the master if a quota demands that. It does not always ask the master,
-// because a master of release 0.5.0 lacks the step.
+// because only links with TLS carry the step.
 func hereOrAtMaster[Request any](ctx context.Context, r *restoration, rt relay.Route[Request, relay.None],
 	serve func(context.Context, *volume.Volume, Request) (relay.None, error), q Request) error {
 	_, err := serve(ctx, r.v, q)

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 const (
@@ -75,7 +76,7 @@ func (w *Watcher) Run(ctx context.Context) (*client.RestoreJob, error) {
 		return &job, &client.NoAnswerError{Addr: e.Addr, Command: true, Err: lost, Next: goesOn}
 	}
 	return &job, &client.CommandError{Code: client.CodeTimeout, Text: "backup restore: the outcome is unknown: " + lost.Error(),
-		Next: "see blockrepl jobs; the same command watches the job again, or restores what is missing"}
+		Next: "see " + finding.Run("jobs").Text + "; the same command watches the job again, or restores what is missing"}
 }
 
 // watch polls the server and updates job, until the job or ctx ends. It returns the last error if the server stops

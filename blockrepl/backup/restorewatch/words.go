@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: watch.go. Does: formats the state of a restore job, and decides with which error the command ends. Goes
@@ -50,13 +51,13 @@ func SnapshotsFlag(q *client.RestoreJobRequest) string {
 // SnapshotsStay returns the message that a restored volume's snapshots stay in the archive, with the command that
 // restores the last one.
 func SnapshotsStay(volume string, snapshots []string, p client.ArchivePlace) string {
-	return fmt.Sprintf("snapshots stay in the archive, where `blockrepl backup list` shows them; to restore one: blockrepl backup restore NEW --source %s@%s%s",
-		volume, snapshots[len(snapshots)-1], ArchiveFlags(p))
+	return fmt.Sprintf("snapshots stay in the archive, where `%v` shows them; to restore one: blockrepl backup restore NEW --source %s@%s%s",
+		finding.Run("backup list"), volume, snapshots[len(snapshots)-1], ArchiveFlags(p))
 }
 
 // NotAllInSync returns the note that is printed for a restored volume that is degraded.
 func NotAllInSync(volume string) string {
-	return "not all of the volume's copies are in sync yet; see: blockrepl status " + volume
+	return "not all of the volume's copies are in sync yet; see: " + finding.Run("status", volume).Text
 }
 
 func withOutcome(job *client.RestoreJob, outcomes ...client.RestoreOutcome) []client.RestoreJobVolume {

@@ -12,8 +12,8 @@ import (
 // Comes from: pruning, and the search for holds. Does: keeps the bases from which an abandoned history is restored, until
 // its own end has expired. Goes to: the caller, which then deletes less.
 //
-// The volume's bases do not tell when that is. A base has the time of its last record, and a twin may have written for
-// days after that.
+// The volume's bases do not tell when that is. A base has the time of its last record, and the other side of a fork may
+// have written for days after that.
 
 // keepBasesForAbandoned moves the expired bases that a recent abandoned history needs from old to kept.
 func (k Keep) keepBasesForAbandoned(ctx context.Context, a *archive.Archive, old, kept []archive.BaseName, now time.Time) (_, _ []archive.BaseName, _ error) {

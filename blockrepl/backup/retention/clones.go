@@ -97,12 +97,6 @@ func cloneNeeds(ctx context.Context, c *inventory.Catalog, a *archive.Archive) (
 	return list, nil
 }
 
-// Clones returns the states of a's volume that clones still need under the policy keep.
-func Clones(ctx context.Context, c *inventory.Catalog, a *archive.Archive, keep Keep) ([]Need, error) {
-	needs, err := cloneNeeds(ctx, c, a)
-	return withoutLapsed(needs, keep, time.Now()), err
-}
-
 // cloneNeed says how a clone depends on its origin's backup.
 type cloneNeed struct {
 	base archive.BaseName // the name that the own base of the origin's snapshot has, or would have

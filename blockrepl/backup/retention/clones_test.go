@@ -1,9 +1,7 @@
 package retention_test
 
 import (
-	"bytes"
 	"errors"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +10,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
-	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
@@ -106,31 +103,11 @@ func TestAdviceFreesTheOriginOfALostClustersClone(t *testing.T) {
 		_, err = (&retention.Pruner{Store: p.Memory}).Remove(t.Context(), c, c.Entry(id))
 		return err
 	}
-	const advice = "backup restore twin --source 09000000; then blockrepl backup wait twin; then blockrepl backup prune 09000000 --remove"
+	const advice = "backup restore twin --source 09000000; then blockrepl backup wait twin; then blockrepl backup prune 09000000 --remove --accept-loss"
 	if err := remove(modeltest.VolumeID); !errors.Is(err, retention.ErrNeeded) || !strings.Contains(err.Error(), advice) {
 		t.Fatalf("got %v", err)
 	}
 	modeltest.Describe(t, p.Archive.Sibling(record.VolumeID{10}), archive.Description{Name: "twin", Size: p.VolumeSize, Unwritten: true, // which needs no base
 		Continues: &archive.Origin{Volume: clone, Number: 1, Time: time.Now(), SameName: true}})
 	p.Must(nil, errors.Join(remove(clone), remove(modeltest.VolumeID)))
-}
-
-func TestDeleterThatIgnoresSameAsSparesTheStateOfAClone(t *testing.T) {
-	eachDeleter(t, func(t *testing.T, fresh func() (*modeltest.Prunable, func(objstore.Store))) {
-		p, deleteOld := fresh()
-		clone := p.Archive.Sibling(record.VolumeID{9})
-		state := archive.SharedState{Volume: modeltest.VolumeID, Number: p.Bases[0].At.Seq + 1}
-		log := terms.Merge([]terms.Event{{Cause: terms.Created, Time: modeltest.Noon, Name: "twin"},
-			{Cause: terms.Cloned, Time: modeltest.Noon, Origin: terms.Origin{Volume: record.VolumeID{8}, Number: 1}}}) // from another clone
-		modeltest.Describe(t, clone, archive.Description{Name: "twin", Size: p.VolumeSize, Terms: log, SameAs: &archive.SameAs{Origin: state}})
-		if d, err := clone.Description(t.Context()); err != nil || !slices.Equal(d.Terms, log) {
-			t.Fatalf("got %+v, %v; want the terms that were given", d, err)
-		}
-
-		name := clone.DescriptionName()
-		text := bytes.Replace(storetest.ContentOf(p.Memory.Objects[name]), []byte("same_as"), []byte("unknown"), 1)
-		p.Memory.Objects[name] = storetest.Forged(storetest.DescriptionKind, text)
-		deleteOld(p.Memory)
-		p.WantRestorable(state.Number)
-	})
 }

@@ -8,8 +8,8 @@
 //
 // # Who deletes
 //
-// A server calls [Prune] after each new base. A [Pruner] does that work elsewhere, so that the servers need no
-// permission to delete. [Expiry] and [RemoveUnneeded] delete all backups of a volume.
+// A server calls [Prune] after each new base. A [Pruner] runs the same pruning elsewhere, so that the servers need no
+// permission to delete, and believes less of what it finds. [Expiry] and [RemoveUnneeded] delete all backups of a volume.
 //
 // On a bucket with object lock, a [Retainer] keeps the living backup of each volume undeletable.
 package retention

@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
@@ -19,7 +20,7 @@ var (
 	JudgePins         = judgePins
 	NewDescribedNeeds = newDescribedNeeds
 	RetainedName      = retainedName
-	PruneSegments     = pruneSegments
+	ReaderPins        = readerPins
 	NeedsIn           = needsIn
 )
 
@@ -47,7 +48,13 @@ func (p *pinned) Add() []string { return p.add }
 
 func (p *pinned) Drop() []string { return p.drop }
 
-func (p *pinned) Snapshots() []archive.BaseName { return p.snapshots }
+func (p *pinned) Snapshots() []archive.Snapshot { return p.snapshots }
+
+// DeleteRecordsUpTo deletes what a pruning would if no base needed a record up to low.
+func DeleteRecordsUpTo(ctx context.Context, a *archive.Archive, low record.Seq) error {
+	list, err := recordsUpTo(ctx, a, low)
+	return cmp.Or(err, new(Usage).delete(ctx, list, a.Store.Delete))
+}
 
 // Begun returns p as Prune prepares it.
 func Begun(p *Pruner) *Pruner {

@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -104,7 +105,7 @@ func Holds(ctx context.Context, a *archive.Archive, name string, keep Keep, now 
 	for _, s := range keep.Snapshots {
 		if left, _ := keepBasesFor(s.Number, expired, kept); len(left) < count && !slices.Contains(own, s.BaseName()) {
 			holds = append(holds, client.ArchiveHold{Reason: fmt.Sprintf("the snapshot %s@%s has no base (full backup) of its own yet", name, s.Name),
-				Next: fmt.Sprintf("the servers store one if they have the snapshot's content; or give it up: blockrepl snapshot remove %s@%s", name, s.Name)})
+				Next: fmt.Sprintf("the servers store one if they have the snapshot's content; or give it up: %v", finding.Run("snapshot remove", name+"@"+s.Name))})
 		}
 	}
 	for _, n := range needs {
@@ -134,22 +135,22 @@ func (n *Need) explain(name string, id record.VolumeID, elsewhere bool) client.A
 	if n.Restoring {
 		return n.explainReader(name)
 	}
-	remove := fmt.Sprintf("blockrepl backup remove %.8s", n.Volume)
+	remove := finding.Run("backup remove", fmt.Sprintf("%.8s", n.Volume)).Text
 	switch {
 	case elsewhere:
-		remove = fmt.Sprintf("blockrepl backup prune %.8s --remove, with the --archive and --key of your daily pruning", n.Volume)
+		remove = fmt.Sprintf("%v, with the --archive and --key of your daily pruning", finding.Run("backup prune", fmt.Sprintf("%.8s", n.Volume), "--remove", "--accept-loss"))
 	case n.cluster != "":
-		remove += " --cluster " + n.cluster
+		remove += " --cluster " + n.cluster + " --accept-loss"
 	}
 	gone := fmt.Sprintf("; or, if its cluster has been gone for %v minutes: %s", SilentFor.Minutes(), remove)
 	switch {
 	case n.cluster == "": // a server of this cluster has the volume
 		gone = ""
 	case elsewhere && n.clone != nil: // a Pruner removes a clone's only backup only after another volume has replaced the clone
-		gone = fmt.Sprintf("; or, if its cluster has been gone for %v minutes: blockrepl backup restore %s --source %.8s; then blockrepl backup wait %[2]s; then %[4]s",
-			SilentFor.Minutes(), n.Name, n.Volume, remove)
+		gone = fmt.Sprintf("; or, if its cluster has been gone for %v minutes: %v; then %v; then %s",
+			SilentFor.Minutes(), finding.Run("backup restore", n.Name, "--source", fmt.Sprintf("%.8s", n.Volume)), finding.Run("backup wait", n.Name), remove)
 	}
-	wait := fmt.Sprintf("wait for that backup in its cluster: blockrepl backup wait %s%s", n.Name, gone)
+	wait := fmt.Sprintf("wait for that backup in its cluster: %v%s", finding.Run("backup wait", n.Name), gone)
 	switch {
 	case n.clone != nil:
 		h := client.ArchiveHold{Reason: fmt.Sprintf("the clone %s (%.8s) is restored from the backups of %.8s, as it was before any write", n.Name, n.Volume, id)}
@@ -179,7 +180,7 @@ func (n *Need) explainReader(name string) client.ArchiveHold {
 		h = client.ArchiveHold{Reason: fmt.Sprintf("a client has a backup of %s open", name), Next: "detach it, and wait a minute"}
 	case r.Kind == archive.RestoreJob:
 		h.Reason = fmt.Sprintf("the job %s is restoring from the backups of %s", n.Name, name)
-		h.Next = "wait for it, or stop it in its cluster: blockrepl backup restore --cancel " + n.Name
+		h.Next = "wait for it, or stop it in its cluster: " + finding.Run("backup restore", "--cancel", n.Name).Text
 	case r.Kind == archive.Verifying:
 		h.Reason = "a check is reading the backups of " + name
 	case r.Kind == archive.Following:

@@ -105,3 +105,18 @@ func TestLapseBeforeAPruningDoesNotStopIt(t *testing.T) {
 		}
 	})
 }
+
+// Bug: the lock lapsed during long listings, so a daily base could stop every run of backup prune.
+func TestPrunerKeepsItsLockWhileItPlans(t *testing.T) {
+	modeltest.InPrunable(t, func(t *testing.T, p *modeltest.Prunable) {
+		var other error
+		a := &archive.Archive{Volume: modeltest.VolumeID, Store: pausing{p.Memory, "list", objstore.ChunksDir, sync.OnceFunc(func() {
+			time.Sleep(2*archive.LockFor + time.Second) // virtual time
+			_, other = p.Archive.Lock(t.Context(), "c")
+		})}}
+		err := retention.Begun(&retention.Pruner{Store: a.Store, Age: modeltest.OneDay}).PruneBackups(t.Context(), a, new(retention.Pruned))
+		if err != nil || !errors.Is(other, archive.ErrLocked) {
+			t.Errorf("the pruner gets %v, and a server %v; want that the server waits", err, other)
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -12,8 +13,8 @@ import (
 )
 
 // Comes from: the Pruner's own earlier runs. Does: tells a Pruner, which has no cluster to ask, which snapshots are
-// still needed. Goes to: pruner_plan.go. The pins of readers lie in the same directory; see readers.go.
-// Servers store the same pins for the state that a clone has shared; see archive/clones_old.go.
+// still needed. Goes to: pruner_trust.go. The pins of readers lie in the same directory; see readers.go.
+// Servers of 0.6.0 have stored the same pins for the state that a clone has shared.
 //
 //	volumes/UUID/pins/NUMBER-TIME.listed      the description has listed that snapshot
 //	volumes/UUID/pins/NUMBER-TIME.gone        the description no longer lists it, since the pin was stored
@@ -23,16 +24,16 @@ import (
 
 // pinned is what a volume's pins say, and how they must change.
 type pinned struct {
-	snapshots []archive.BaseName // the snapshots that must stay restorable, by the names that their own bases would have
+	snapshots []archive.Snapshot // those that must stay restorable; only their numbers and times are set
 	add, drop []string           // names of pins
 }
 
 // judgePins compares the pins with the snapshots that the description lists, and with those that have bases of their
 // own. A snapshot that has been gone since cutoff is given up.
-func judgePins(pins []objstore.Object, listed []archive.Snapshot, ownBases []storedBase, cutoff time.Time) (p pinned) {
+func judgePins(pins []objstore.Object, listed []archive.Snapshot, ownBases []archive.BaseName, cutoff time.Time) (p pinned) {
 	isListed := map[archive.BaseName]bool{}
 	for _, b := range ownBases {
-		isListed[b.BaseName] = false
+		isListed[b] = false
 	}
 	stored := map[string]time.Time{}
 	for _, o := range pins {
@@ -65,7 +66,22 @@ func judgePins(pins []objstore.Object, listed []archive.Snapshot, ownBases []sto
 		if isListed[b] && !wasListed {
 			p.add = append(p.add, listedName)
 		}
-		p.snapshots = append(p.snapshots, b)
+		p.snapshots = append(p.snapshots, archive.Snapshot{Number: b.SnapshotNumber(), Time: time.Unix(0, int64(b.From.Sum))})
 	}
 	return p
+}
+
+// store changes the pins in the archive.
+func (p *pinned) store(ctx context.Context, a *archive.Archive) error {
+	for _, name := range p.add {
+		if err := a.PutNote(ctx, objstore.PinsDir, name, true); err != nil {
+			return err
+		}
+	}
+	for _, name := range p.drop {
+		if err := objstore.DeleteBackup(ctx, a.Store, objstore.Join(a.Dir(objstore.PinsDir), name)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

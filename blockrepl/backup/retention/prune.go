@@ -3,11 +3,8 @@ package retention
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
-	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
@@ -15,46 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a server that has finished a base. Does: deletes the objects that no retained moment needs.
-// Goes to: the store.
-
-// Keep is an archive's retention policy.
-type Keep struct {
-	// Age is how far back every moment stays restorable. Zero disables pruning.
-	Age time.Duration
-	// Count is the minimum number of bases. At least one always stays.
-	Count int
-	// Removed is how long after a volume's removal all its backups expire. Zero keeps them for ever.
-	Removed time.Duration
-	// Elsewhere is set if the servers delete no backups, because a Pruner does that with other keys.
-	Elsewhere bool
-	// Snapshots lists all named snapshots up to record number AsOf, and perhaps more. These stay restorable. The bases
-	// of other snapshots up to AsOf are deleted.
-	Snapshots []archive.Snapshot
-	AsOf      record.Seq
-	// Needed, if set, returns the states that other volumes depend on. Prune calls it only if some backup has expired.
-	Needed func(context.Context, *archive.Archive) ([]Need, error)
-
-	abandoned archive.Abandonments
-	made      *archive.BaseName // the base that has just been stored, because a listing may show its objects but not yet the base
-}
-
-// Prunes reports whether the servers delete expired backups.
-func (k Keep) Prunes() bool { return k.Age > 0 && !k.Elsewhere }
-
-// Expired returns how many of the bases have expired, whether or not a snapshot needs them.
-func (k Keep) Expired(bases []archive.BaseName, now time.Time) int {
-	if k.Age <= 0 {
-		return 0
-	}
-	extra := 0
-	if k.Elsewhere { // a Pruner counts only the bases that are older than Age towards Count
-		extra = max(0, k.Count-1)
-		k.Count = 1
-	}
-	old, _ := k.splitUpTo(len(bases), bases, now)
-	return max(0, len(old)-extra)
-}
+// Comes from: a server that has finished a base, or a Pruner. Does: deletes the expired bases, and the objects that the
+// plan of the other bases lacks. Goes to: the store.
 
 // PrunesElsewhere implements archive.Pruning.
 func (k Keep) PrunesElsewhere() bool { return k.Elsewhere }
@@ -65,15 +24,7 @@ func (k Keep) PruneAfter(ctx context.Context, a *archive.Archive, l *archive.Loc
 	return Prune(ctx, a, l, k.WithAbandoned(abandoned), now)
 }
 
-// WithAbandoned returns the policy under which no base at these positions takes the place of an older base, and
-// their histories stay restorable for Age.
-func (k Keep) WithAbandoned(abandoned archive.Abandonments) Keep {
-	k.abandoned = abandoned
-	return k
-}
-
-// Prune deletes expired objects and returns their number. It deletes a base before its chunks and records, so
-// a crash can leave garbage but never an incomplete base.
+// Prune deletes expired objects as a server does, and returns their number.
 //
 // now is the host's time. A moment expires only if the store's clock agrees.
 func Prune(ctx context.Context, a *archive.Archive, l *archive.Lock, keep Keep, now time.Time) (deleted int, err error) {
@@ -83,211 +34,223 @@ func Prune(ctx context.Context, a *archive.Archive, l *archive.Lock, keep Keep, 
 	if err := l.BeginPlanning(ctx); err != nil {
 		return 0, err
 	}
-	bases, err := a.Bases(ctx)
+	p := &pruning{a: a, keep: keep, lock: l, began: l.Now()}
+	s, err := p.shelveByNames(ctx, earlier(now, p.began))
 	if err != nil {
 		return 0, err
 	}
-	if keep.made != nil && !slices.Contains(bases, *keep.made) {
-		bases = append(bases, *keep.made)
-	}
-	if at := l.Now(); at.Before(now) {
-		now = at
-	}
-	own, err := a.OwnBases(ctx)
-	if err != nil {
+	g, err := p.findGarbage(ctx, s)
+	if err != nil || len(g.bases) == 0 {
 		return 0, err
 	}
-	// An abandoned base restores no moment, so it must not take the place of an older base.
-	abandoned, bases := partition(bases, func(b archive.BaseName) bool { return keep.abandoned.Has(b.At) })
-	old, kept := keep.split(bases, now)
-	old, kept, err = keep.keepBasesForAbandoned(ctx, a, old, kept, now)
-	if err != nil {
-		return 0, err
+	err = p.carryOut(ctx, g)
+	return p.deleted.Objects, err
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
 	}
-	old, kept, own = keep.spare(old, kept, own)
-	if len(old) > 0 && len(kept) > 0 {
-		needs, err := keep.needs(ctx, a, l.Now())
-		if err != nil {
-			return 0, err
+	return a
+}
+
+// pruning is one deletion of a volume's expired backups.
+type pruning struct {
+	a       *archive.Archive
+	keep    Keep
+	lock    *archive.Lock // nil in a dry run; the planning does not use it, so that it can be renewed meanwhile
+	began   time.Time     // by the store's clock, except in a dry run
+	deleted Usage
+	bases   int // how many of the deleted objects are bases
+}
+
+// storedBase is a base with the time at which the store received it.
+type storedBase struct {
+	archive.BaseName
+	stored time.Time
+	bytes  int64
+}
+
+// storedBases lists the bases of the volume in ascending order, and after them those of its snapshots.
+func storedBases(ctx context.Context, a *archive.Archive) (list []storedBase, err error) {
+	err = a.Store.List(ctx, a.Dir(objstore.BasesDir), "", func(o objstore.Object) error {
+		if name, ok := archive.ParseBase(o.Name); ok {
+			list = append(list, storedBase{name, o.Time, o.Bytes})
 		}
-		old, kept, own = keepNeededBases(needs, old, kept, own)
+		return nil
+	})
+	return list, err
+}
+
+func namesOf(bases []storedBase) (names []archive.BaseName) {
+	for _, b := range bases {
+		names = append(names, b.BaseName)
 	}
-	if len(old) == 0 || len(kept) == 0 {
-		return 0, nil
+	return names
+}
+
+// shelveByNames sorts the bases for a server, which believes the times in their names.
+func (p *pruning) shelveByNames(ctx context.Context, now time.Time) (_ *shelf, err error) {
+	s := new(shelf)
+	if s.all, err = storedBases(ctx, p.a); err != nil {
+		return nil, err
 	}
-	passed, ahead := partition(abandoned, func(b archive.BaseName) bool { return b.At.Seq < kept[0].At.Seq })
-	old = slices.Concat(old, passed)
-	own = slices.Concat(own, ahead) // their chunks stay with them
-	deletions := objstore.NewRequests()
-	defer func() { err = cmp.Or(err, deletions.Wait()) }()
-	remove := func(dir, name string) error {
-		if err := deletions.Reserve(); err != nil {
+	if made := p.keep.made; made != nil && !slices.Contains(namesOf(s.all), *made) {
+		s.all = append(s.all, storedBase{BaseName: *made})
+	}
+	if len(s.all) == 0 {
+		return s, nil
+	}
+	s.newest = slices.MaxFunc(s.all, func(a, b storedBase) int { return a.stored.Compare(b.stored) })
+	var history []archive.BaseName
+	s.own, history = partition(namesOf(s.all), archive.BaseName.OfSnapshot)
+	s.stray, history = partition(history, func(b archive.BaseName) bool { return p.keep.abandoned.Has(b.At) })
+	s.old, s.kept = p.keep.split(history, now)
+	s.old, s.kept, err = p.keep.keepBasesForAbandoned(ctx, p.a, s.old, s.kept, now)
+	return s, err
+}
+
+// doomed is an object that is to be deleted.
+type doomed struct {
+	name  string
+	bytes int64
+}
+
+func doomedOf(dir string, objects []objstore.Object, isDoomed func(objstore.Object) bool) (list []doomed) {
+	for _, o := range objects {
+		if isDoomed(o) {
+			list = append(list, doomed{objstore.Join(dir, o.Name), o.Bytes})
+		}
+	}
+	return list
+}
+
+// listDoomed returns those objects of a directory for which isDoomed is true.
+func listDoomed(ctx context.Context, s objstore.Store, dir string, isDoomed func(objstore.Object) bool) ([]doomed, error) {
+	objects, err := objstore.ListObjects(ctx, s, dir)
+	return doomedOf(dir, objects, isDoomed), err
+}
+
+// garbage lists what a pruning deletes, oldest first.
+type garbage struct {
+	bases, records, chunks []doomed
+	kept                   []archive.BaseName
+	spared                 int   // the expired bases that stay because somebody needs them
+	unswept                error // why chunks has none, although some may be unused
+}
+
+// findGarbage changes nothing. It reads the needs last, because a restore or a clone may begin while the garbage is
+// listed, and only if a base would go, because that lists all volumes.
+func (p *pruning) findGarbage(ctx context.Context, s *shelf) (*garbage, error) {
+	var needs []Need
+	plan := p.a.EmptyPlan()
+	for { // each further round has fewer expired bases
+		expired, spared := p.keep.expire(s, needs)
+		g := &garbage{spared: spared}
+		// A server prunes after each base, so what an earlier pruning has left can wait for the next expiry.
+		if len(s.kept) == 0 || len(expired) == 0 && !p.keep.Elsewhere {
+			return g, nil
+		}
+		if err := p.listGarbage(ctx, g, s, expired, plan); err != nil || len(expired) == 0 {
+			return g, err
+		}
+		more, err := p.keep.needs(ctx, p.a, p.began)
+		if err != nil {
+			return nil, err
+		}
+		needs = append(needs, more...)
+		if left, _ := p.keep.expire(s, needs); slices.Equal(left, expired) {
+			return g, nil
+		}
+	}
+}
+
+// listGarbage adds the other bases to plan, and fills g with the expired bases and the objects that plan lacks.
+func (p *pruning) listGarbage(ctx context.Context, g *garbage, s *shelf, expired []archive.BaseName, plan *archive.Plan) error {
+	for _, b := range s.all {
+		if slices.Contains(expired, b.BaseName) {
+			g.bases = append(g.bases, doomed{p.a.BasePath(b.BaseName), b.bytes})
+		} else {
+			g.kept = append(g.kept, b.BaseName)
+		}
+	}
+	present, err := p.a.StoredChunks(ctx)
+	if err == nil && p.keep.Elsewhere {
+		err = checkIntact(ctx, p.a, s.newest, present)
+	}
+	for i := 0; i < len(g.kept) && err == nil; i++ {
+		_, err = plan.Add(ctx, g.kept[i])
+	}
+	switch {
+	case archive.IsUnreadable(err) && !p.keep.Elsewhere: // the older bases must still go, or the damaged one would never expire
+		g.unswept = fmt.Errorf("unused chunks of the archive could not be deleted: %w", err)
+	case err != nil:
+		return err
+	}
+	for _, c := range present.All() {
+		if g.unswept == nil && c.IsListed() && c.Time <= s.newest.stored.UnixNano() && !plan.NeedsChunk(c.Sum) {
+			g.chunks = append(g.chunks, doomed{p.a.ChunkName(c.Sum), c.Bytes})
+		}
+	}
+	low := archive.LowestStart(g.kept)
+	if g.records, err = recordsUpTo(ctx, p.a, low); err != nil {
+		return err
+	}
+	stale, err := p.a.StaleSums(ctx, low)
+	for _, o := range stale {
+		g.chunks = append(g.chunks, doomed{objstore.Join(p.a.Dir(objstore.SumsDir), o.Name), o.Bytes})
+	}
+	return err
+}
+
+// recordsUpTo returns the log segments and indexes that end at or before low.
+func recordsUpTo(ctx context.Context, a *archive.Archive, low record.Seq) ([]doomed, error) {
+	segments, unlisted := listDoomed(ctx, a.Store, a.Dir(objstore.SegmentsDir), func(o objstore.Object) bool {
+		segment, ok := archive.ParseSegment(o.Name)
+		return ok && segment.To.Seq <= low
+	})
+	indexes, err := listDoomed(ctx, a.Store, a.Dir(objstore.IndexDir), func(o objstore.Object) bool {
+		index, ok := archive.ParseIndex(o.Name)
+		return ok && index.To <= low
+	})
+	return append(segments, indexes...), cmp.Or(unlisted, err)
+}
+
+// carryOut deletes a base before its records and chunks, so that an interruption can leave garbage but never an
+// incomplete base.
+func (p *pruning) carryOut(ctx context.Context, g *garbage) error {
+	err := p.deleteInOrder(ctx, g.bases)
+	p.bases = p.deleted.Objects
+	if err != nil {
+		return err
+	}
+	if p.lock != nil {
+		if sweeps, err := maySweep(ctx, p.a, p.lock, g.kept); err != nil || !sweeps {
 			return err
 		}
-		if dir == objstore.ChunksDir {
-			if err := l.AnnounceDeletions(ctx); err != nil {
-				return err
-			}
+	}
+	if err := p.deleteInOrder(ctx, g.records); err != nil {
+		return err
+	}
+	if p.lock != nil && len(g.chunks) > 0 {
+		if err := p.lock.AnnounceDeletions(ctx); err != nil {
+			return err
 		}
-		deleted++
-		path := objstore.Join(a.Dir(dir), name)
-		if dir != objstore.ChunksDir && dir != objstore.SumsDir { // delete bases and segments one by one, oldest first, so that an interruption leaves no hole
-			return l.Delete(ctx, path)
-		}
-		deletions.Start(func() error { return l.Delete(ctx, path) })
+	}
+	return cmp.Or(p.deleted.delete(ctx, g.chunks, p.deleteOne), g.unswept)
+}
+
+func (p *pruning) deleteOne(ctx context.Context, name string) error {
+	if p.lock == nil {
 		return nil
 	}
-	for _, b := range old {
-		if err := remove(objstore.BasesDir, b.ObjectName()); err != nil {
-			return deleted, err
-		}
-	}
-	if sweeps, err := maySweep(ctx, a, l, slices.Concat(kept, own)); err != nil || !sweeps {
-		return deleted, err
-	}
-	if err := pruneSegments(ctx, a, kept, remove); err != nil {
-		return deleted, err
-	}
-	stale, err := a.StaleSums(ctx, archive.LowestStart(kept))
-	for i := 0; i < len(stale) && err == nil; i++ {
-		err = remove(objstore.SumsDir, stale[i].Name)
-	}
-	err = cmp.Or(pruneChunks(ctx, a, slices.Concat(kept, own), remove), err)
-	return deleted, err
+	return p.lock.Delete(ctx, name)
 }
 
-// partition separates the bases that match from the others.
-func partition(bases []archive.BaseName, match func(archive.BaseName) bool) (matching, others []archive.BaseName) {
-	for _, b := range bases {
-		if match(b) {
-			matching = append(matching, b)
-		} else {
-			others = append(others, b)
-		}
-	}
-	return matching, others
-}
-
-// spare adjusts the bases to delete (old) for the named snapshots. It moves an expired base to kept if a snapshot
-// without a base of its own is restored from it. It moves the bases of removed snapshots from own to old.
-func (k Keep) spare(old, kept, own []archive.BaseName) (_, _, _ []archive.BaseName) {
-	wanted := map[archive.BaseName]bool{}
-	for _, s := range k.Snapshots {
-		wanted[s.BaseName()] = true
-		if slices.Contains(own, s.BaseName()) {
-			continue
-		}
-		old, kept = keepBasesFor(s.Number, old, kept)
-	}
-	var stay []archive.BaseName
-	for _, b := range own {
-		if wanted[b] || record.Seq(b.At.Sum) > k.AsOf {
-			stay = append(stay, b)
-		} else {
-			old = append(slices.Clip(old), b)
-		}
-	}
-	return old, kept, stay
-}
-
-// keepBasesFor moves the newest expired bases from old to kept, until the state at a record number can be restored from
-// kept.
-func keepBasesFor(number record.Seq, old, kept []archive.BaseName) (_, _ []archive.BaseName) {
-	for len(old) > 0 && old[0].At.Seq <= number && number < kept[0].At.Seq {
-		kept = slices.Concat(old[len(old)-1:], kept)
-		old = old[:len(old)-1]
-	}
-	return old, kept
-}
-
-// pruneShare limits one pruning to 1/pruneShare of the bases, but allows at least one. This saves most bases
-// if host and store share a clock that is wrong for a day.
-const pruneShare = 4
-
-// split separates the expired bases: those before the newest base that is older than k.Age. Base times come
-// from masters whose clocks may have been wrong, so a base that is dated in the future or before a predecessor
-// counts as being as new as the next one.
-func (k Keep) split(bases []archive.BaseName, now time.Time) (old, kept []archive.BaseName) {
-	return k.splitUpTo(max(1, len(bases)/pruneShare), bases, now)
-}
-
-// splitUpTo is like split, with at most oldMax expired bases.
-func (k Keep) splitUpTo(oldMax int, bases []archive.BaseName, now time.Time) (old, kept []archive.BaseName) {
-	bases = slices.Clone(bases)
-	slices.SortStableFunc(bases, func(a, b archive.BaseName) int { return cmp.Compare(a.At.Seq, b.At.Seq) })
-	times := make([]int64, len(bases))
-	latest := int64(math.MinInt64)
-	for i, b := range bases {
-		times[i] = now.UnixNano()
-		if latest <= b.Time && b.Time <= now.UnixNano() {
-			times[i] = b.Time
-			latest = b.Time
-		}
-	}
-	for i := len(times) - 2; i >= 0; i-- {
-		times[i] = min(times[i], times[i+1])
-	}
-	since := now.Add(-k.Age).UnixNano()
-	n := 0
-	for n+1 < len(bases) && times[n+1] <= since && len(bases)-n > max(1, k.Count) && n < oldMax {
-		n++
-	}
-	return bases[:n], bases[n:]
-}
-
-func pruneSegments(ctx context.Context, a *archive.Archive, kept []archive.BaseName, remove func(dir, name string) error) error {
-	low := archive.LowestStart(kept)
-	segments, err := a.Segments(ctx, 0)
-	if err != nil {
-		return err
-	}
-	for _, p := range segments {
-		if p.To.Seq <= low {
-			if err := remove(objstore.SegmentsDir, p.ObjectName()); err != nil {
-				return err
-			}
-		}
-	}
-	return a.PruneIndexes(ctx, low, remove)
-}
-
-func pruneChunks(ctx context.Context, a *archive.Archive, kept []archive.BaseName, remove func(dir, name string) error) error {
-	var needed []uint64            // sum prefixes; a collision merely keeps an extra chunk
-	seen := map[archive.Sum]bool{} // the layers already counted, by layer.Objects
-	for _, name := range kept {
-		b, err := a.Base(ctx, name)
-		if err == nil {
-			fresh := slices.DeleteFunc(b.Layers, func(l archive.Layer) bool { return seen[l.Objects] })
-			err = objstore.Prefetch(ctx, fresh, a.ObjectsToKeep, func(l archive.Layer, sums []archive.Sum) error {
-				seen[l.Objects] = true
-				for _, sum := range sums {
-					needed = append(needed, binary.BigEndian.Uint64(sum[:]))
-				}
-				return nil
-			})
-		}
-		if err != nil {
-			return fmt.Errorf("unused chunks of the archive could not be deleted: %w", err)
-		}
-		for _, c := range b.Chunks {
-			needed = append(needed, binary.BigEndian.Uint64(c.Sum[:]))
-		}
-		slices.Sort(needed)
-		needed = slices.Compact(needed)
-	}
-	old, err := archive.ListParsed(ctx, a, objstore.ChunksDir, func(name string) (string, bool) {
-		if len(name) != 2*len(archive.Sum{}) {
-			return "", false
-		}
-		prefix, err := strconv.ParseUint(name[:16], 16, 64)
-		_, found := slices.BinarySearch(needed, prefix)
-		return name, err == nil && !found
-	})
-	if err != nil {
-		return err
-	}
-	for _, name := range old {
-		if err := remove(objstore.ChunksDir, name); err != nil {
+// deleteInOrder deletes one object after the other, so that an interruption leaves no hole.
+func (p *pruning) deleteInOrder(ctx context.Context, list []doomed) error {
+	for one := range slices.Chunk(list, 1) {
+		if err := p.deleted.delete(ctx, one, p.deleteOne); err != nil {
 			return err
 		}
 	}

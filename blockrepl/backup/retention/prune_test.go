@@ -115,7 +115,7 @@ func TestPruningGoesOnWithoutALayersListOfObjects(t *testing.T) {
 	ctx, a := t.Context(), w.Up[0].Archive
 	w.Scatter(3, 1<<20)
 	b := w.NextBase(retention.Keep{})
-	sums, err := a.ObjectsToKeep(ctx, b.Layers[1])
+	plan, err := a.Plan(ctx, b.BaseName)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func TestPruningGoesOnWithoutALayersListOfObjects(t *testing.T) {
 	if m.Objects[garbage] != nil {
 		t.Error("no chunk was deleted")
 	}
-	for _, sum := range sums {
+	for _, sum := range plan.Chunks {
 		if sum != b.Layers[1].Objects && m.Objects[a.ChunkName(sum)] == nil {
 			t.Errorf("object %s of a kept base was deleted", sum)
 		}
@@ -156,8 +156,7 @@ func TestSenderStoresAnIndexForManySegmentsAndNoneWhileIdle(t *testing.T) {
 	if got := len(store.Names(a.Dir(objstore.IndexDir))); got != 2 {
 		t.Fatalf("got %d indexes for %d parts, want 2", got, len(store.Names(a.Dir(objstore.SegmentsDir))))
 	}
-	kept := []archive.BaseName{{From: record.Pos{Seq: archive.IndexAfterSegments + 3}}}
-	err := retention.PruneSegments(t.Context(), a, kept, func(dir, name string) error { return store.Delete(t.Context(), objstore.Join(a.Dir(dir), name)) })
+	err := retention.DeleteRecordsUpTo(t.Context(), a, archive.IndexAfterSegments+3)
 	if got := len(store.Names(a.Dir(objstore.IndexDir))); err != nil || got != 1 {
 		t.Errorf("after a pruning: got %d indexes, %v; want the one that still has parts", got, err)
 	}

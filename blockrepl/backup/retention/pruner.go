@@ -20,7 +20,7 @@ import (
 
 // Comes from: the command backup prune, which runs without a cluster and with keys that may delete. Does: deletes the
 // expired backups of all volumes, and the leftovers that servers with add-only keys cannot delete. Goes to:
-// pruner_plan.go, which decides, and the store.
+// pruner_trust.go, prune.go, and the store.
 
 // Pruner prunes an archive from outside the cluster.
 type Pruner struct {
@@ -82,11 +82,6 @@ func (p *Pruner) Prune(ctx context.Context, entries []*inventory.Entry) []Pruned
 	return results
 }
 
-func (u *Usage) add(more Usage) {
-	u.Objects += more.Objects
-	u.Bytes += more.Bytes
-}
-
 func (p *Pruner) archive(id record.VolumeID) *archive.Archive {
 	return &archive.Archive{Store: p.Store, Key: p.Key, Volume: id}
 }
@@ -99,7 +94,7 @@ func (p *Pruner) pruneVolume(ctx context.Context, e *inventory.Entry) Pruned {
 	a := p.archive(e.Volume)
 	leftovers, err := leftoversOf(ctx, a, time.Now())
 	if err == nil {
-		err = p.delete(ctx, leftovers, nil, &r.Usage)
+		err = r.delete(ctx, leftovers, p.deleteLeftover)
 	}
 	switch {
 	case err != nil:
@@ -132,114 +127,60 @@ func (p *Pruner) expireRemoved(ctx context.Context, a *archive.Archive, r *Prune
 }
 
 // pruneBackups deletes a volume's expired backups. It holds the volume's lock, because a new base reuses old chunks.
-func (p *Pruner) pruneBackups(ctx context.Context, a *archive.Archive, r *Pruned) error {
-	planner := &prunePlanner{a: &archive.Archive{Store: objstore.ReadOnly{Store: a.Store}, Key: a.Key, Volume: a.Volume}, others: p.needs,
-		age: p.Age, removed: p.Removed, count: max(1, p.Count), now: time.Now(), storeNow: time.Now()}
-	if p.DryRun {
-		plan, err := planner.plan(ctx)
-		if err != nil {
+func (p *Pruner) pruneBackups(ctx context.Context, a *archive.Archive, r *Pruned) (err error) {
+	run := &pruning{a: &archive.Archive{Store: objstore.ReadOnly{Store: a.Store}, Key: a.Key, Volume: a.Volume}, began: time.Now(),
+		keep: Keep{Age: p.Age, Count: p.Count, Removed: p.Removed, Elsewhere: true, Needed: p.needs.of}}
+	if !p.DryRun {
+		if run.lock, err = a.Lock(ctx, newPrunerName()); err != nil {
 			return err
 		}
-		return p.carryOut(ctx, a, plan, nil, r)
+		defer func() { err = cmp.Or(err, run.lock.Release(ctx)) }()
+		run.began = run.lock.Now()
 	}
-	lock, err := a.Lock(ctx, newPrunerName())
+	g, pins, err := run.planRenewing(ctx)
+	if archive.IsUnreadable(err) {
+		return fmt.Errorf("%w: %w", ErrSuspect, err)
+	}
 	if err != nil {
 		return err
 	}
-	planner.storeNow = lock.Now()
-	if at := planner.storeNow; at.Before(planner.now) { // a backup expires only if the store's clock agrees
-		planner.now = at
-	}
-	var renewer sync.WaitGroup
-	var lost error
-	planned := make(chan struct{})
-	renewer.Go(func() { lost = lock.RenewUntil(ctx, planned) })
-	plan, err := planner.plan(ctx)
-	close(planned)
-	renewer.Wait()
-	if err := cmp.Or(err, lost); err != nil {
-		return cmp.Or(err, lock.Release(ctx))
-	}
-	err = p.carryOut(ctx, a, plan, lock, r)
-	return cmp.Or(err, lock.Release(ctx))
-}
-
-// carryOut deletes a base before its records and chunks, so that an interruption leaves no incomplete base. It changes
-// the pins last, because they are needed until the bases are gone.
-func (p *Pruner) carryOut(ctx context.Context, a *archive.Archive, plan *prunePlan, lock *archive.Lock, r *Pruned) error {
-	r.Spared = plan.spared
-	before := r.Objects
-	err := p.deleteInOrder(ctx, plan.bases, lock, &r.Usage)
-	r.Bases = r.Objects - before
-	sweeps := true
-	if err == nil && !p.DryRun {
-		sweeps, err = maySweep(ctx, a, lock, plan.kept)
-	}
-	if err == nil && sweeps {
-		err = p.deleteInOrder(ctx, plan.records, lock, &r.Usage)
-	}
-	if err == nil && sweeps {
-		err = p.delete(ctx, plan.chunks, lock, &r.Usage)
-	}
+	run.a = a
+	err = run.carryOut(ctx, g)
+	r.add(run.deleted)
+	r.Bases = run.bases
+	r.Spared = g.spared
 	if err != nil || p.DryRun {
 		return err
 	}
-	for _, name := range plan.pins.add {
-		if err := a.PutNote(ctx, objstore.PinsDir, name, true); err != nil {
-			return err
-		}
-	}
-	for _, name := range plan.pins.drop {
-		if err := objstore.DeleteBackup(ctx, a.Store, objstore.Join(a.Dir(objstore.PinsDir), name)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return pins.store(ctx, a) // last, because the pins are needed until the bases are gone
 }
 
-// garbage is an object that is to be deleted.
-type garbage struct {
-	name  string
-	bytes int64
-}
-
-func garbageOf(dir string, objects []objstore.Object, isGarbage func(objstore.Object) bool) (list []garbage) {
-	for _, o := range objects {
-		if isGarbage(o) {
-			list = append(list, garbage{objstore.Join(dir, o.Name), o.Bytes})
-		}
+// planRenewing finds a Pruner's garbage, and renews the lock meanwhile, because the listings may take longer than it lasts.
+func (p *pruning) planRenewing(ctx context.Context) (g *garbage, pins pinned, err error) {
+	var renewer sync.WaitGroup
+	var lost error
+	planned := make(chan struct{})
+	if p.lock != nil {
+		renewer.Go(func() { lost = p.lock.RenewUntil(ctx, planned) })
 	}
-	return list
+	s, pins, err := p.shelveBySettled(ctx, earlier(time.Now(), p.began))
+	if err == nil {
+		g, err = p.findGarbage(ctx, s)
+	}
+	close(planned)
+	renewer.Wait()
+	return g, pins, cmp.Or(err, lost)
 }
 
-// delete deletes objects concurrently, and counts them in u. lock may be nil.
-func (p *Pruner) delete(ctx context.Context, list []garbage, lock *archive.Lock, u *Usage) error {
-	return objstore.Prefetch(ctx, list, func(ctx context.Context, g garbage) (struct{}, error) {
-		if p.DryRun {
-			return struct{}{}, nil
-		}
-		if lock != nil {
-			return struct{}{}, lock.Delete(ctx, g.name)
-		}
-		return struct{}{}, objstore.DeleteBackup(ctx, p.Store, g.name)
-	}, func(g garbage, _ struct{}) error {
-		u.add(Usage{1, g.bytes})
+func (p *Pruner) deleteLeftover(ctx context.Context, name string) error {
+	if p.DryRun {
 		return nil
-	})
-}
-
-// deleteInOrder is like delete, but deletes one object after the other, so that an interruption leaves no hole.
-func (p *Pruner) deleteInOrder(ctx context.Context, list []garbage, lock *archive.Lock, u *Usage) error {
-	for one := range slices.Chunk(list, 1) {
-		if err := p.delete(ctx, one, lock, u); err != nil {
-			return err
-		}
 	}
-	return nil
+	return objstore.DeleteBackup(ctx, p.Store, name)
 }
 
-// leftoversOf returns the volume's objects that no backup needs, and that its servers delete themselves if they may.
-func leftoversOf(ctx context.Context, a *archive.Archive, now time.Time) ([]garbage, error) {
+// leftoversOf returns the volume's objects that no backup needs. Its servers delete most of them, if they may.
+func leftoversOf(ctx context.Context, a *archive.Archive, now time.Time) ([]doomed, error) {
 	olderThan := func(age time.Duration) func(objstore.Object) bool {
 		return func(o objstore.Object) bool { return now.Sub(o.Time) > age }
 	}
@@ -250,11 +191,11 @@ func leftoversOf(ctx context.Context, a *archive.Archive, now time.Time) ([]garb
 	for _, kind := range []struct {
 		dir       string
 		lastStays bool
-		isGarbage func(objstore.Object) bool
+		isDoomed  func(objstore.Object) bool
 	}{
 		{objstore.LocksDir, false, olderThan(leftoverAge)},
 		{objstore.FinishedRangesDir, false, olderThan(finishedRangeAge)},
-		{objstore.VolumeHeartbeatsDir, true, olderThan(2 * archive.VolumeHeartbeatPeriod)},
+		{objstore.VolumeHeartbeatsDir, true, olderThan(2 * archive.HeartbeatPeriod)},
 		{objstore.RetainedDir, false, func(o objstore.Object) bool { return o.Name < retainedName(now, "") }},
 	} {
 		objects, err := objstore.ListObjects(ctx, a.Store, a.Dir(kind.dir))
@@ -264,13 +205,13 @@ func leftoversOf(ctx context.Context, a *archive.Archive, now time.Time) ([]garb
 		if kind.lastStays {
 			objects = objects[:max(0, len(objects)-1)]
 		}
-		list = append(list, garbageOf(a.Dir(kind.dir), objects, kind.isGarbage)...)
+		list = append(list, doomedOf(a.Dir(kind.dir), objects, kind.isDoomed)...)
 	}
 	return list, nil
 }
 
 // trialLeftovers returns the objects that Try has left below a directory.
-func trialLeftovers(ctx context.Context, s objstore.Store, parent string, now time.Time) (list []garbage, err error) {
+func trialLeftovers(ctx context.Context, s objstore.Store, parent string, now time.Time) (list []doomed, err error) {
 	dirs, err := s.Dirs(ctx, parent)
 	if err != nil {
 		return nil, err
@@ -279,11 +220,11 @@ func trialLeftovers(ctx context.Context, s objstore.Store, parent string, now ti
 		if !strings.HasPrefix(dir, objstore.TrialPrefix) {
 			continue
 		}
-		objects, err := objstore.ListObjects(ctx, s, objstore.Join(parent, dir))
+		more, err := listDoomed(ctx, s, objstore.Join(parent, dir), func(o objstore.Object) bool { return now.Sub(o.Time) > leftoverAge })
 		if err != nil {
 			return nil, err
 		}
-		list = append(list, garbageOf(objstore.Join(parent, dir), objects, func(o objstore.Object) bool { return now.Sub(o.Time) > leftoverAge })...)
+		list = append(list, more...)
 	}
 	return list, nil
 }
@@ -296,7 +237,7 @@ func (p *Pruner) PruneShared(ctx context.Context) (u Usage, err error) {
 		return u, err
 	}
 	_, replaced := archive.SplitHeartbeats(all)
-	list := garbageOf(objstore.HeartbeatsDir, replaced, func(o objstore.Object) bool { return now.Sub(o.Time) > 2*archive.VolumeHeartbeatPeriod })
+	list := doomedOf(objstore.HeartbeatsDir, replaced, func(o objstore.Object) bool { return now.Sub(o.Time) > 2*archive.HeartbeatPeriod })
 	for _, dir := range append([]string{objstore.Join(objstore.VolumesDir, objstore.TrialVolume)}, objstore.TopDirs...) {
 		more, err := trialLeftovers(ctx, p.Store, dir, now)
 		if err != nil {
@@ -304,7 +245,7 @@ func (p *Pruner) PruneShared(ctx context.Context) (u Usage, err error) {
 		}
 		list = append(list, more...)
 	}
-	if err := p.delete(ctx, list, nil, &u); err != nil {
+	if err := u.delete(ctx, list, p.deleteLeftover); err != nil {
 		return u, err
 	}
 	if err := p.pruneSettings(ctx, now, &u); !objstore.IsRefusal(err) { // see objstore.SettingsDir
@@ -324,10 +265,10 @@ func (p *Pruner) pruneSettings(ctx context.Context, now time.Time, u *Usage) err
 			return err
 		}
 		for _, fragment := range archive.DeletableFragments(fragments, now, max(p.Age, leftoverAge)) {
-			list = append(list, garbage{fragment.Name(), fragment.Bytes})
+			list = append(list, doomed{fragment.Name(), fragment.Bytes})
 		}
 	}
-	return p.delete(ctx, list, nil, u)
+	return u.delete(ctx, list, p.deleteLeftover)
 }
 
 // Remove deletes all backups of a removed volume, as Archive.Remove does. It returns ErrNeeded if the archive says that

@@ -10,7 +10,7 @@ import (
 )
 
 // Comes from: a Pruner, for one volume after the other. Does: finds what other volumes need, with one reading of the catalog
-// for many volumes, because each reading lists the whole archive. Goes to: pruner_plan.go.
+// for many volumes, because each reading lists the whole archive. Goes to: prune.go.
 //
 // A restored volume or a clone releases its pin once its description names the state. So the descriptions are listed
 // after each volume's pins, and the catalog is read again if that listing shows any change.

@@ -2,7 +2,9 @@ package retention_test
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -123,11 +125,40 @@ func TestStoredPinsAndNotesKeepTheirNames(t *testing.T) {
 	}
 	got := retention.JudgePins(pins, nil, nil, now.Add(-modeltest.OneDay))
 	readers, _ := archive.SplitReaderPins(pins, now)
-	if !slices.Equal(readers, pins[:1]) || !slices.Equal(got.Snapshots(), []archive.BaseName{archive.Snapshot{Number: 8, Time: time.Unix(0, 1)}.BaseName()}) ||
+	if !slices.Equal(readers, pins[:1]) || !slices.Equal(got.Snapshots(), []archive.Snapshot{{Number: 8, Time: time.Unix(0, 1)}}) ||
 		!slices.Equal(got.Add(), []string{"0000000000000008-0000000000000001.gone"}) || !slices.Contains(got.Drop(), pins[2].Name) {
 		t.Errorf("got %+v", got)
 	}
 	if name := objstore.Join(objstore.RetainedDir, retention.RetainedName(now, retention.AllRetained)); name != "retained/0000000077359400.all" {
 		t.Errorf("got %s", name)
+	}
+}
+
+// Bug: a note that a thief had stored ahead of a forgery made the forgery count as settled.
+func TestOnlyTheStoresTimeDatesABase(t *testing.T) {
+	p := modeltest.NewPrunable(t)
+	ctx, name := t.Context(), p.Archive.BasePath(p.Bases[4].BaseName)
+	content := p.Memory.Objects[name]
+	p.Must(nil, p.Archive.PutNote(ctx, objstore.PinsDir, fmt.Sprintf("%s.%x.held", p.Bases[4].ObjectName(), sha256.Sum256(content)), true))
+	p.Memory.Age(4 * modeltest.OneDay)
+	p.Must(nil, p.Memory.Put(ctx, name, content, false))
+	if r := p.Prune(false); r.Err != nil || r.Bases != 3 {
+		t.Errorf("got %+v, want that the base before the new object stays", r)
+	}
+}
+
+// Bug: only the servers stopped pruning while the archive had two branches.
+func TestPrunerWaitsWhileAForkIsOpen(t *testing.T) {
+	for forked, want := range map[bool]int{false: 2, true: 0} {
+		p := modeltest.NewPrunable(t)
+		h, err := p.Archive.Manifest(t.Context())
+		p.Must(h, err)
+		h.Forked = forked
+		object, err := p.Archive.SealManifest(h)
+		p.Must(object, err)
+		p.Must(nil, p.Memory.Put(t.Context(), p.Archive.ManifestName(), object, false))
+		if r := p.Prune(false); r.Err != nil || r.Bases != want || p.HasOldest() != forked {
+			t.Errorf("forked: %t; got %+v, want %d bases deleted", forked, r, want)
+		}
 	}
 }

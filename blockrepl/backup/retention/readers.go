@@ -33,13 +33,6 @@ func readerPins(ctx context.Context, a *archive.Archive, now time.Time) (needs [
 	return needs, lapsed, err
 }
 
-// Readers returns a Need for each reader that has pinned backups of the volume. It goes by the host's clock, so it
-// serves reports. Whatever deletes backups asks again under the volume's lock, which gives the store's time.
-func Readers(ctx context.Context, a *archive.Archive) ([]Need, error) {
-	needs, _, err := readerPins(ctx, a, time.Now())
-	return needs, err
-}
-
 // maySweep reports whether the chunks and records that the kept bases do not use may be deleted. Call it after the
 // other bases have been deleted. It also deletes the pins that have lapsed.
 func maySweep(ctx context.Context, a *archive.Archive, l *archive.Lock, kept []archive.BaseName) (bool, error) {

@@ -199,7 +199,7 @@ func TestStoredPinKeepsItsFormat(t *testing.T) {
 	} {
 		name := objstore.Join(a.Dir(objstore.PinsDir), "0000000000000007-00000000000000ff.restore")
 		_ = a.Store.Put(t.Context(), name, storetest.Forged(storetest.PinKind, []byte(text)), false)
-		if got, err := retention.Readers(t.Context(), a); err != nil || len(got) != 1 || got[0].Reader() != want || got[0].Number != 7 {
+		if got, _, err := retention.ReaderPins(t.Context(), a, time.Now()); err != nil || len(got) != 1 || got[0].Reader() != want || got[0].Number != 7 {
 			t.Errorf("%s: got %+v, %v", text, got, err)
 		}
 	}

@@ -23,6 +23,21 @@ type Usage struct {
 	Bytes   int64
 }
 
+func (u *Usage) add(more Usage) {
+	u.Objects += more.Objects
+	u.Bytes += more.Bytes
+}
+
+// delete calls remove concurrently for the objects, and counts those for which it succeeds.
+func (u *Usage) delete(ctx context.Context, list []doomed, remove func(context.Context, string) error) error {
+	return objstore.Prefetch(ctx, list, func(ctx context.Context, o doomed) (struct{}, error) {
+		return struct{}{}, remove(ctx, o.name)
+	}, func(o doomed, _ struct{}) error {
+		u.add(Usage{1, o.bytes})
+		return nil
+	})
+}
+
 // UsageOf returns what RemoveUnneeded would delete.
 func UsageOf(ctx context.Context, a *archive.Archive) (Usage, error) {
 	return eachObject(ctx, a, removalOrder, func(string) error { return nil })
@@ -134,20 +149,16 @@ func removeIf(ctx context.Context, a *archive.Archive, server string, check func
 // eachObject calls visit for each object in the volume's directories dirs, and counts those for which it succeeds.
 func eachObject(ctx context.Context, a *archive.Archive, dirs []string, visit func(name string) error) (u Usage, err error) {
 	for _, dir := range dirs {
-		var list []objstore.Object // list first, because a store need not list correctly while objects are deleted
-		err := a.Store.List(ctx, a.Dir(dir), "", func(o objstore.Object) error {
-			list = append(list, o)
-			return nil
-		})
+		// List first, because a store need not list correctly while objects are deleted.
+		list, err := listDoomed(ctx, a.Store, a.Dir(dir), func(objstore.Object) bool { return true })
 		if err != nil {
 			return u, err
 		}
 		for _, o := range list {
-			if err := visit(objstore.Join(a.Dir(dir), o.Name)); err != nil {
+			if err := visit(o.name); err != nil {
 				return u, err
 			}
-			u.Objects++
-			u.Bytes += o.Bytes
+			u.add(Usage{1, o.bytes})
 		}
 	}
 	return u, nil

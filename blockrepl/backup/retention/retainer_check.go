@@ -49,9 +49,9 @@ func (p *retentionPass) toCheck(ctx context.Context) (names []string, end record
 	if base == nil {
 		return names, 0, nil
 	}
-	sums, unread := p.a.NewObjectsOf(ctx, *base, map[archive.Sum]bool{})
+	sums, unread := p.a.EmptyPlan().Add(ctx, *base)
 	if unread == nil {
-		names = append(names, objstore.Join(p.a.Dir(objstore.BasesDir), base.ObjectName()))
+		names = append(names, p.a.BasePath(*base))
 	} else if archive.IsUnreadable(unread) {
 		unread = nil
 	}

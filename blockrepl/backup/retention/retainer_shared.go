@@ -3,7 +3,6 @@ package retention
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
@@ -15,15 +14,10 @@ import (
 // to: the store.
 //
 // The clone's Retainer does this itself, because the origin may be removed, or its servers may be down. The notes lie
-// with the origin's, so that all clones of a state pay for it once:
-//
-//	volumes/ORIGIN/retained/UNTIL.MODE.shared.BASE      that base is locked, and so are the records after it, if it has any
-//	volumes/ORIGIN/retained/UNTIL.MODE.checked.NUMBER   the locks of the records that restore this state were read back
+// with the origin's, so that all clones of a state pay for it once.
 //
 // If the origin's snapshot gets a base of its own, restores move to that base. The clone watches for it, because the
 // origin may fail before it has locked the older chunks that the base uses.
-
-const sharedRetained = "shared."
 
 func checkedNote(s *SharedPlan) string { return "checked." + archive.Hex16(uint64(s.Number)) }
 
@@ -88,7 +82,7 @@ func (l Living) isSelfContained(ctx context.Context, a *archive.Archive) bool {
 // planShared returns Living.Planned if that still holds, and otherwise plans again.
 func (r *Retainer) planShared(ctx context.Context, a *archive.Archive, living Living) (*SharedPlan, error) {
 	state := living.SameAs.Origin
-	ownBase := objstore.Join(a.Sibling(state.Volume).Dir(objstore.BasesDir), state.Snapshot().BaseName().ObjectName())
+	ownBase := a.Sibling(state.Volume).BasePath(state.Snapshot().BaseName())
 	hasOwnBase := isReadable(ctx, a.Store, ownBase) // before the planning, so that no base appears unnoticed in between
 	if !hasOwnBase {
 		r.awaited = ownBase
@@ -112,54 +106,4 @@ func (r *Retainer) HasNewSharedBase(ctx context.Context, s objstore.Store) bool 
 func isReadable(ctx context.Context, s objstore.Store, name string) bool {
 	_, err := s.GetRange(ctx, name, 0, 1)
 	return err == nil
-}
-
-// extendShared extends what a restore of the shared state reads, except for the objects that the notes cover.
-func (p *retentionPass) extendShared(ctx context.Context, bases, ofSnapshots []storedBase, noted map[string]time.Time) error {
-	if p.redo {
-		noted = nil
-	}
-	if _, ok := noted[checkedNote(p.living.shared)]; ok {
-		p.checked = p.living.shared.Number
-	}
-	base := *p.living.Base
-	note := sharedRetained + base.ObjectName()
-	if _, ok := noted[note]; ok {
-		return nil
-	}
-	if err := p.retain(ctx, []string{p.a.DescriptionName(), p.a.ManifestName()}); err != nil {
-		return err
-	}
-	if err := p.extendUnnoted(ctx, bases, []storedBase{{BaseName: base}}, noted); err != nil {
-		return err
-	}
-	listed := slices.DeleteFunc(slices.Concat(bases, ofSnapshots), func(b storedBase) bool { return b.BaseName != base })
-	replaced, err := p.replacedChunks(ctx, slices.Concat(basesSince(bases, p.now.Add(-p.For)), listed))
-	if err != nil {
-		return err
-	}
-	needed := map[archive.Sum]bool{}
-	if _, err := p.a.NewObjectsOf(ctx, base, needed); err != nil {
-		return err
-	}
-	if err := p.markOverwritten(ctx, slices.DeleteFunc(replaced, func(sum archive.Sum) bool { return !needed[sum] })); err != nil {
-		return err
-	}
-	if !base.OfSnapshot() {
-		if err := p.extendRecords(ctx, base.From.Seq, sharedBases(noted)); err != nil {
-			return err
-		}
-	}
-	return p.putNote(ctx, note)
-}
-
-// sharedBases returns the bases whose later records clones have locked in this period.
-func sharedBases(noted map[string]time.Time) (list []archive.BaseName) {
-	for note := range noted {
-		name, shared := strings.CutPrefix(note, sharedRetained)
-		if base, ok := archive.ParseBase(name); shared && ok && !base.OfSnapshot() {
-			list = append(list, base)
-		}
-	}
-	return list
 }

@@ -46,7 +46,7 @@ func (o *lockedOrigin) extend(clone byte, living retention.Living) (requests uin
 // unlocked returns the objects without a lock that a restore from the oldest base needs.
 func (o *lockedOrigin) unlocked() []string {
 	a, base := o.Archive, o.Bases[0].BaseName
-	sums, unread := a.NewObjectsOf(o.T.Context(), base, map[archive.Sum]bool{})
+	sums, unread := a.EmptyPlan().Add(o.T.Context(), base)
 	segments, unlisted := a.Segments(o.T.Context(), base.From.Seq)
 	o.Must(nil, errors.Join(unread, unlisted))
 	names := []string{a.DescriptionName(), a.ManifestName(), objstore.Join(a.Dir(objstore.BasesDir), base.ObjectName())}

@@ -48,7 +48,7 @@ func TestRetentionCostsOneRequestForEachObjectAndPeriod(t *testing.T) {
 		r := &retention.Retainer{Retention: want} // as after a restart
 		has, err := r.Extend(t.Context(), a, retention.Living{Base: &b.BaseName}, now)
 		until := has.Until
-		sums, unread := a.NewObjectsOf(t.Context(), b.BaseName, map[archive.Sum]bool{})
+		sums, unread := a.EmptyPlan().Add(t.Context(), b.BaseName)
 		if err != nil || unread != nil || until.Before(now.Add(want.For+want.Period())) {
 			t.Fatalf("locked until %v: %v, %v", until, err, unread)
 		}

@@ -135,9 +135,6 @@ func (a *Adoption) adoptSettings(ctx context.Context, srv *server.Server, fragme
 
 // storeProjects plans again with the newest directory, and stores the projects of that plan.
 func storeProjects(ctx context.Context, srv *server.Server, in *settings.Input) (plan *settings.Plan, _ error) {
-	if len(srv.Projects().OldServers()) > 0 {
-		return nil, errors.New("a server still runs release 0.4.0, which knows no projects")
-	}
 	d := srv.Directory()
 	defer d.LockProjects(ctx)()
 	if err := reviseLocked(ctx, srv); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
@@ -118,7 +119,7 @@ func planJoin(t *directory.Metadata, name string, q *client.JoinProjectRequest, 
 			}
 		}
 		if len(joins) == 0 {
-			err = fault.Because(client.CauseState, fmt.Errorf("%w: project %s has no such further id; see `blockrepl project show %[2]s`", replica.ErrRefused, name))
+			err = fault.Because(client.CauseState, finding.Errorf("%w: project %s has no such further id; see `%v`", replica.ErrRefused, name, finding.Run("project show", name)))
 		}
 		return joins, r, err
 	}

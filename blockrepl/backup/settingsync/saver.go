@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -21,7 +20,7 @@ import (
 
 // Comes from: a timer, and backup wait. Does: notices that the settings or the audit trail have changed. Goes to: upload.go.
 //
-// Every server does so, because the acting server may be cut off from the store, or run release 0.5.0. The others wait a
+// Every server does so, because the acting server may be cut off from the store. The others wait a
 // little, and then find most of the work done.
 
 const (
@@ -87,7 +86,7 @@ func (s *Saver) Flush(ctx context.Context) (denied string, failure error) {
 			return "", nil
 		}
 		denied = cmp.Or(denied, answer.Denied)
-		if _, old := errors.AsType[*relay.UnsupportedError](err); err != nil && !old {
+		if err != nil {
 			failure = cmp.Or(failure, fmt.Errorf("server %s: %w", id, err))
 		}
 	}
@@ -133,11 +132,6 @@ func (s *Saver) save(ctx context.Context, atOnce bool) error {
 	ends, unread := s.server.Audit().Ends()
 	if s.settings.IsEmpty() && len(ends) == 0 || !atOnce && !s.isDue(ends) {
 		return cmp.Or(unrevised, unread)
-	}
-	if err := s.server.Uploader().CheckBoot(ctx, o); errors.Is(err, uploader.ErrBooted) && !atOnce {
-		return cmp.Or(unrevised, unread)
-	} else if err != nil {
-		return err
 	}
 	began := time.Now()
 	if err := s.writer.upload(ctx, s.settings, s.server.Audit(), ends); err != nil || atOnce {

@@ -2,7 +2,10 @@ package standby
 
 import (
 	"context"
+	"errors"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 )
@@ -14,11 +17,10 @@ import (
 // of the standby itself, and thereby perhaps a changed image. It must precede the session's other commits.
 func (x *session) checkPosition(ctx context.Context) error {
 	accepted := x.state.Seq != 0 && x.v.LastLoss() > x.state.Seq
-	livesBelow := x.f.below.Confirms(x.news, x.state.Has.Pos(), x.opened)
-	lostConsistent, err := x.isAbandoned(ctx, x.state.Has, livesBelow)
+	lostConsistent, err := x.isAbandoned(ctx, x.state.Has)
 	lostDirty := false
 	if dirty := x.state.DirtyInterval; dirty != nil && err == nil {
-		lostDirty, err = x.isAbandoned(ctx, dirty.Upto, false)
+		lostDirty, err = x.isAbandoned(ctx, dirty.Upto)
 	}
 	if err != nil || !accepted && !lostConsistent && !lostDirty {
 		return err
@@ -34,12 +36,16 @@ func (x *session) checkPosition(ctx context.Context) error {
 }
 
 // isAbandoned reports whether the source's manifest newly shows that the source has abandoned the state m. An earlier
-// round has already checked a cached manifest, unless livesBelow is new evidence.
-func (x *session) isAbandoned(ctx context.Context, m writers.Moment, livesBelow bool) (bool, error) {
-	if x.cached && !livesBelow || x.source.Manifest == nil || m.Void || m.Volume != x.state.Source.Volume {
+// round has already checked a cached manifest.
+func (x *session) isAbandoned(ctx context.Context, m writers.Moment) (bool, error) {
+	if x.cached || x.source.Manifest == nil || m.Void || m.Volume != x.state.Source.Volume {
 		return false, nil
 	}
-	return x.a.HasAbandoned(ctx, x.source.Manifest, m, livesBelow)
+	abandoned, err := x.a.HasAbandoned(ctx, x.source.Manifest, m)
+	if errors.Is(err, archive.ErrUnplaced) {
+		err = finding.Errorf("%w; to copy the source anew: %v", err, finding.Run("volume remove", x.v.Name()))
+	}
+	return abandoned, err
 }
 
 // isNewerThanDescription reports whether the source has taken the original of the snapshot b after it wrote its

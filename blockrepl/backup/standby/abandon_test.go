@@ -1,6 +1,7 @@
 package standby_test
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -62,12 +64,83 @@ func leavePrunedState(t *testing.T, clockBack time.Duration, oldPosition bool) {
 		w.await("the backup", a.vouches)
 		a.wantRestored(disk, "", row(1, 0, 3))
 		b.startAll() // any earlier, it would catch up with the end of the forgotten history
+		if oldPosition {
+			w.await("the standby's doubt", func() bool {
+				v := b.leader(disk)
+				return v != nil && strings.Contains(b.status(disk).Standby.Failure, archive.ErrUnplaced.Error())
+			})
+			b.wantActivatedOnlyOnPurpose(row(1, 2))
+			return
+		}
 		wantEverywhere(a, b, row(1, 0, 3))
 	})
 }
 
-// Bug: if the source died before it had abandoned its forgotten writes, an activation gave them without a word.
-func TestActivationWarnsOfForgottenWrites(t *testing.T) {
+// Bug: the dry run did not read the archive, so it named an older state, and missed that the archive was away.
+func TestDryRunOfAnActivationGivesItsAnswer(t *testing.T) {
+	for _, away := range []bool{false, true} {
+		followed(t, 1, func(w *world, a, b *site) {
+			b.faults(storeGone)
+			a.put("db", 2, 1)
+			a.awaitArchived("db")
+			time.Sleep(time.Minute) // virtual time, for the record that detaches the client
+			a.killAll()
+			if !away {
+				b.faults(archivetest.Faults{})
+			}
+			preview := b.activate(client.ActivateRequest{Volumes: []string{"db"}, DryRun: true})[0]
+			got := b.activate(client.ActivateRequest{Volumes: []string{"db"}})[0]
+			if preview.Number != got.Number || !preview.Time.Equal(got.Time) || (preview.Incomplete != "") != away || (got.Incomplete != "") != away {
+				w.t.Errorf("archive away %v: the dry run gives %+v, and the activation %+v", away, preview, got)
+			}
+		})
+	}
+}
+
+// Bug: the dry run was refused for an abandoned state, which the activation leaves when it catches up.
+func TestDryRunOfAnActivationLeavesAnAbandonedBranch(t *testing.T) {
+	inWorld(t, 1, 1, func(w *world) {
+		a, b := w.a, w.b
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0)
+		a.awaitArchived(disk)
+		b.follow(client.FollowRequest{})
+		putBack := a.saveMachines()
+		a.put(disk, 2, slices.Repeat([]int{1}, 20)...)
+		b.awaitSameRecord(a, disk)
+		b.faults(storeGone)
+		putBack()
+		a.put(disk, 3, 2)
+		w.await("the backup", a.vouches)
+		time.Sleep(time.Minute) // virtual time, for the record that detaches the client
+		a.killAll()
+		b.faults(archivetest.Faults{})
+		preview := b.activate(client.ActivateRequest{Volumes: []string{disk}, DryRun: true})[0]
+		got := b.activate(client.ActivateRequest{Volumes: []string{disk}})[0]
+		if preview.Failure != "" || preview.WrongBlocks || got.Failure != "" || preview.Number != got.Number {
+			w.t.Errorf("the dry run gives %+v, and the activation %+v", preview, got)
+		}
+		b.want(disk, "", row(1, 0, 3))
+	})
+}
+
+func (s *site) wantActivatedOnlyOnPurpose(want stamps) {
+	s.w.t.Helper()
+	for _, q := range []client.ActivateRequest{{DryRun: true}, {IgnoreArchive: true}, {}} {
+		q.Volumes = []string{disk}
+		r, err := s.operator().Activate(s.w.t.Context(), q)
+		if !strings.Contains(fmt.Sprint(r.Volumes, err), "--accept-loss") || !s.volume(disk).Standby().IsStandby() {
+			s.w.t.Fatalf("%+v: got %+v, %v; want a refusal", q, r, err)
+		}
+	}
+	if got := s.activate(client.ActivateRequest{Volumes: []string{disk}, AcceptLoss: true})[0]; got.Failure != "" || !got.WrongBlocks {
+		s.w.t.Errorf("got %+v, want a warning", got)
+	}
+	s.want(disk, "", want)
+}
+
+// Bug: if the source died before it had abandoned its forgotten writes, an activation gave them.
+func TestActivationOfAForkedSourceIsRefused(t *testing.T) {
 	for _, clockBack := range []time.Duration{0, 6 * time.Hour} {
 		var slow [2]atomic.Int64 // by site
 		w := &world{tune: func(s *site, o *server.Options) {
@@ -92,13 +165,7 @@ func TestActivationWarnsOfForgottenWrites(t *testing.T) {
 			a.put(disk, 3, 2)
 			time.Sleep(3 * time.Minute) // virtual time, until the standby has listed the heartbeats of all periods
 			a.killAll()
-			for _, dryRun := range []bool{true, false} {
-				got := b.activate(client.ActivateRequest{Volumes: []string{disk}, DryRun: dryRun})[0]
-				if got.Failure != "" || !got.WrongBlocks || !strings.Contains(got.Incomplete, "given up or forgotten") {
-					w.t.Errorf("clock back by %v, dry run %t: got %+v", clockBack, dryRun, got)
-				}
-			}
-			b.want(disk, "", row(1, 2))
+			b.wantActivatedOnlyOnPurpose(row(1, 2))
 		})
 	}
 }

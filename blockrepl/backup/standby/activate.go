@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -30,8 +32,7 @@ import (
 
 var activateRoute = relay.Route[activateRequest, activated]{Path: "/peer/standby/{name}/activate", Long: true}
 
-// activateRequest asks a master to activate one standby. Servers of release 0.4.0 know only the embedded fields, and
-// ignore the others.
+// activateRequest asks a master to activate one standby.
 type activateRequest struct {
 	client.ActivateRequest
 	// CheckName leaves the volume a standby if its source turns out to have another name.
@@ -108,24 +109,38 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	}
 	var answered *session
 	incomplete := ""
-	if state.Phase == writers.Following && (!q.All || !state.Source.Removed) {
-		answered, incomplete = s.finalCatchUp(ctx, v, f, &q)
+	reached := state // in a dry run, the state to which the catch-up would lead
+	switch {
+	case state.Phase != writers.Following || q.All && state.Source.Removed:
+	case q.IgnoreArchive:
+		incomplete = "the archive was not read"
+	case q.DryRun:
+		answered, reached, incomplete = s.previewCatchUp(ctx, v, f)
+	default:
+		answered, incomplete = s.finalCatchUp(ctx, v, f)
 		state = v.Standby()
+		reached = state
 	}
-	if q.All && state.Phase == writers.Following && state.Source.Removed {
+	if q.All && reached.Phase == writers.Following && reached.Source.Removed {
 		return activated{Activation: client.Activation{Volume: v.Name(), UUID: v.UUID().String(), Skipped: "its source was removed"}}, nil
 	}
-	if request.CheckName && answered != nil && answered.isRenamed() {
+	if request.CheckName && answered != nil && !q.DryRun && answered.isRenamed() {
 		return activated{Renamed: answered.source.Name}, nil
 	}
-	next, b, err := s.decide(ctx, v, state, &q, incomplete)
+	next, b, err := s.decide(ctx, v, reached, &q, incomplete)
 	r = activation(v.Name(), v.UUID(), &next)
 	wrong := f.knownDifference(state)
 	if wrong == "" && incomplete != errUnchecked.Error() {
 		wrong = f.pendingRepair(state, answered != nil)
 	}
-	if doubt := f.doubtHistory(ctx, state, answered); doubt != "" {
+	if doubt := f.doubtBranch(ctx, reached, answered); doubt != "" {
 		wrong = strings.TrimPrefix(wrong+"; "+doubt, "; ")
+		if err == nil && !q.AcceptLoss {
+			err = fault.Because(client.CauseNeedsOverride, finding.Errorf("%w: %s; to go on with the standby's own state of %s: %v",
+				replica.ErrRefused, doubt, client.FormatTime(r.Time), finding.Run("backup activate", v.Name(), "--accept-loss")))
+		}
+	} else if reached.Phase == writers.Following && reached.Has.Void {
+		wrong = strings.TrimPrefix(wrong+"; the source's records no longer continue the standby's state", "; ")
 	}
 	if wrong != "" { // no refusal, because the standby may be all that is left
 		incomplete = strings.TrimPrefix(incomplete+"; "+wrong, "; ")
@@ -156,16 +171,9 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 
 // finalCatchUp applies the records that the archive still has for a standby. It returns the last session, already closed,
 // or nil if it could not read the archive. incomplete says why the standby may lack writes of its source, or is "".
-func (s *Service) finalCatchUp(ctx context.Context, v *volume.Volume, f *follower, q *client.ActivateRequest) (answered *session, incomplete string) {
-	if q.IgnoreArchive {
-		return nil, "the archive was not read"
-	}
-	if q.DryRun {
-		return nil, ""
-	}
+func (s *Service) finalCatchUp(ctx context.Context, v *volume.Volume, f *follower) (answered *session, incomplete string) {
 	var err error
 	for began, failures := time.Now(), 0; ; {
-		f.listened = time.Time{}
 		asking, cancel := context.WithTimeout(ctx, answerWait)
 		x, unread := s.openSession(asking, v, f)
 		cancel()
@@ -192,21 +200,68 @@ func (s *Service) finalCatchUp(ctx context.Context, v *volume.Volume, f *followe
 			break
 		}
 	}
+	return answered, f.whyIncomplete(v.Standby(), err)
+}
+
+// previewCatchUp is the dry run of finalCatchUp. reached is the state that the standby would have afterwards.
+func (s *Service) previewCatchUp(ctx context.Context, v *volume.Volume, f *follower) (answered *session, reached *writers.Standby, incomplete string) {
+	asking, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	x, err := s.openSession(asking, v, f)
+	if err != nil {
+		return nil, v.Standby(), "the archive cannot be read: " + err.Error()
+	}
+	defer x.close()
+	next := *x.state
+	if x.source.Described {
+		next.Source.Removed = !x.source.Removed.IsZero()
+	}
+	abandoned, err := x.isAbandoned(ctx, next.Has)
+	if err != nil {
+		return x, &next, f.whyIncomplete(&next, err)
+	}
+	next.Has.Void = next.Has.Void || abandoned
+	end, err := x.newestState(ctx)
+	if end != (writers.Moment{}) && !isBehind(&next, end) {
+		next.Has = end
+		next.DirtyInterval = nil
+	}
+	return x, &next, f.whyIncomplete(&next, err)
+}
+
+// newestState returns the source's newest consistent state in the archive. With errRollsBack, that state is valid too.
+func (x *session) newestState(ctx context.Context) (writers.Moment, error) {
+	if same := x.source.SameAs; x.source.OnlyShares() {
+		return writers.Moment{Volume: x.state.Source.Volume, Seq: same.Last, Time: same.Until.UnixNano()}, nil
+	}
+	plan, err := restore.PlanNewest(ctx, x.a)
+	if err != nil {
+		return writers.Moment{}, err
+	}
+	if plan.Unfinished != nil {
+		err = errRollsBack
+	}
+	end := plan.End
+	return writers.Moment{Volume: x.state.Source.Volume, Seq: end.Seq, Sum: end.Sum, Epoch: plan.Manifest.EpochAt(end.Seq), Time: end.Time}, err
+}
+
+// whyIncomplete says why a standby in that state may lack writes of its source, or returns "". err ended its catch-up.
+func (f *follower) whyIncomplete(state *writers.Standby, err error) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
 	case f.leftOut:
-		return answered, "the source has backup=no, so the archive lacks its writes since then"
+		return "the source has backup=no, so the archive lacks its writes since then"
 	case errors.Is(err, errGap):
-		return answered, "the archive has later records, but lacks those before them, so the standby cannot apply the later ones"
+		return "the archive has later records, but lacks those before them, so the standby cannot apply the later ones"
 	case errors.Is(err, errRollsBack):
-		return answered, "the source began a rollback, an init or a restore at that moment, and the archive does not have the end of that operation"
+		return "the source began a rollback, an init or a restore at that moment, and the archive does not have the end of that operation"
 	case err != nil:
-		return answered, err.Error()
-	case !f.has(v.Standby()):
-		return answered, fmt.Sprintf("the source had reached record number %d at %s, which is not in the archive", f.number, client.FormatTime(f.spoke))
+		return err.Error()
+	case !f.has(state):
+		return fmt.Sprintf("the source had reached record number %d at %s, which is not in the archive", f.number, client.FormatTime(f.spoke))
 	}
-	return answered, ""
+	return ""
 }
 
 // patience returns how long an activation waits for records that the source has announced, but that the archive does
@@ -245,11 +300,11 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 	}
 	switch {
 	case next.Has == writers.Moment{}:
-		return next, b, fmt.Errorf("%w: the standby's first copy is not complete%s; repeat this when the archive answers; or, if nobody needs it: blockrepl volume remove %s",
-			replica.ErrRefused, incomplete, v.Name())
+		return next, b, finding.Errorf("%w: the standby's first copy is not complete%s; repeat this when the archive answers; or, if nobody needs it: %v",
+			replica.ErrRefused, incomplete, finding.Run("volume remove", v.Name()))
 	case next.Has.Volume == v.UUID() && !q.AcceptLoss:
-		return next, b, fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: the volume lacks what its successor has written%s; follow the archive of the successor (the standby that was activated elsewhere), and wait until `blockrepl status` shows no lag; or, to give those writes up: blockrepl backup activate %s --accept-loss",
-			replica.ErrRefused, incomplete, v.Name()))
+		return next, b, fault.Because(client.CauseNeedsOverride, finding.Errorf("%w: the volume lacks what its successor has written%s; follow the archive of the successor (the standby that was activated elsewhere), and wait until `%v` shows no lag; or, to give those writes up: %v",
+			replica.ErrRefused, incomplete, finding.Run("status"), finding.Run("backup activate", v.Name(), "--accept-loss")))
 	case state.DirtyInterval == nil:
 		return next, b, nil
 	}
@@ -278,7 +333,7 @@ func (s *Service) awaitActivation(ctx context.Context, v *volume.Volume) error {
 			err = ctx.Err()
 		}
 		if err != nil {
-			return fmt.Errorf("%w: the activation of %s has begun: %v; see `blockrepl status %[2]s`, and repeat the command", replica.ErrIncomplete, v.Name(), err)
+			return finding.Errorf("%w: the activation of %s has begun: %v; see `%v`, and repeat the command", replica.ErrIncomplete, v.Name(), err, finding.Run("status", v.Name()))
 		}
 	}
 }

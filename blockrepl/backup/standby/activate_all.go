@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
@@ -63,17 +64,17 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 	}
 	r = a.report()
 	if len(r.Volumes)+len(a.found.Planned) == 0 {
-		return r, fmt.Errorf("%w: this cluster has no standby; `blockrepl backup restore --all` brings volumes back from an archive", server.ErrNotFound)
+		return r, finding.Errorf("%w: this cluster has no standby; `%v` brings volumes back from an archive", server.ErrNotFound, finding.Run("backup restore", "--all"))
 	}
 	r.Settings = a.fetchLastSettings(ctx)
 	if !q.All || slices.ContainsFunc(r.Volumes, func(a client.Activation) bool { return a.Failure != "" }) {
 		return r, nil
 	}
 	if r.Settings != nil && r.Settings.Failure != "" {
-		r.Warnings = append(r.Warnings, "to fetch the remaining settings, repeat `blockrepl backup follow URL`, and then type: blockrepl backup follow --stop")
+		r.Warnings = append(r.Warnings, "to fetch the remaining settings, repeat `"+finding.Run("backup follow", "URL").Text+"`, and then type: "+finding.Run("backup follow", "--stop").Text)
 	}
 	if _, err := s.stop(ctx, &client.FollowRequest{NoMajority: true, DryRun: q.DryRun}); err != nil {
-		r.Warnings = append(r.Warnings, fmt.Sprintf("the archive is still followed: %v; to stop following it: blockrepl backup follow --stop", err))
+		r.Warnings = append(r.Warnings, fmt.Sprintf("the archive is still followed: %v; to stop following it: %v", err, finding.Run("backup follow", "--stop")))
 	}
 	return r, nil
 }
@@ -99,7 +100,7 @@ func (a *activating) prepare(ctx context.Context) error {
 }
 
 // arrange asks the acting server, which does the cluster-wide jobs, to give the standbys their sources' names. If that
-// server fails or runs release 0.4.0, this server does the work.
+// server fails, this server does the work.
 func (a *activating) arrange(ctx context.Context, q arrangeRequest) error {
 	q.DryRun = q.DryRun || a.q.DryRun
 	found, err := arrangeRoute.Call(ctx, a.server.Relay, cmp.Or(a.server.Directory().View().Acting().ID, a.server.ID()), q)
@@ -189,7 +190,7 @@ func (a *activating) checkSelection(ctx context.Context) error {
 	for _, word := range a.q.Volumes {
 		wanted := slices.ContainsFunc(a.found.Unmet, func(w backupmeta.Wish) bool { return matches([]string{word}, nameOf(w)) })
 		if !wanted && !slices.ContainsFunc(list, func(l local) bool { return a.selects(word, &l) }) {
-			return fmt.Errorf("%w: no standby is called %s; see `blockrepl status`", server.ErrNotFound, word)
+			return finding.Errorf("%w: no standby is called %s; see `%v`", server.ErrNotFound, word, finding.Run("status"))
 		}
 	}
 	return nil
@@ -267,7 +268,7 @@ func (a *activating) activate(ctx context.Context, l *local) activated {
 	case err == nil:
 		if again && x.Already {
 			x.Already = false
-			x.Incomplete = "the master's first answer was lost; `blockrepl events` shows whether the standby got all writes from the archive"
+			x.Incomplete = "the master's first answer was lost; `" + finding.Run("events").Text + "` shows whether the standby got all writes from the archive"
 		}
 		x.Volume = l.Name
 		return x
@@ -296,12 +297,12 @@ func (a *activating) report() (r client.ActivateReport) {
 			r.Warnings = append(r.Warnings, fmt.Sprintf("check the data of %s: its source's manifest had to be rebuilt, so the archive no longer knows whether this state was found wrong or was abandoned", x.Volume))
 		}
 		if len(x.WrongCopies) > 0 {
-			r.Warnings = append(r.Warnings, fmt.Sprintf("the snapshots %s of %s may hold wrong blocks; to get one from the archive: blockrepl backup restore NEW --source %.8s --at NAME",
-				units.Some(x.WrongCopies, 5), x.Volume, x.SourceUUID))
+			r.Warnings = append(r.Warnings, fmt.Sprintf("the snapshots %s of %s may hold wrong blocks; to get one from the archive: %v",
+				units.Some(x.WrongCopies, 5), x.Volume, finding.Run("backup restore", "NEW", "--source", fmt.Sprintf("%.8s", x.SourceUUID), "--at", "NAME")))
 		}
 		if len(x.Lacks) > 0 {
-			r.Warnings = append(r.Warnings, fmt.Sprintf("%s lacks its source's snapshots %s; to get one from the archive: blockrepl backup restore NEW --source %.8s --at NAME",
-				x.Volume, units.Some(x.Lacks, 5), x.SourceUUID))
+			r.Warnings = append(r.Warnings, fmt.Sprintf("%s lacks its source's snapshots %s; to get one from the archive: %v",
+				x.Volume, units.Some(x.Lacks, 5), finding.Run("backup restore", "NEW", "--source", fmt.Sprintf("%.8s", x.SourceUUID), "--at", "NAME")))
 		}
 	}
 	for _, w := range a.found.Unmet {
@@ -318,7 +319,7 @@ func (a *activating) report() (r client.ActivateReport) {
 		default:
 			x.Volume = cmp.Or(name, x.Volume)
 			x.UUID = w.Standby.String()
-			x.Failure = fmt.Sprintf("%s; or, to activate it as %s: blockrepl backup activate %.8s", whyMisnamed(w), x.Volume, w.Standby)
+			x.Failure = fmt.Sprintf("%s; or, to activate it as %s: %v", whyMisnamed(w), x.Volume, finding.Run("backup activate", fmt.Sprintf("%.8s", w.Standby)))
 		}
 		r.Volumes = append(r.Volumes, x)
 	}

@@ -100,7 +100,7 @@ func TestSecondTermAsAStandbyCopiesASnapshotAgain(t *testing.T) {
 		copied := func() bool { return b.snapshots("db")["early"].Name != "" }
 		a.create("db", 1<<20)
 		a.put("db", 1, 0)
-		a.snapshot("db", client.BookmarkRequest{Name: "early"})
+		a.snapshot("db", client.SnapshotRequest{Name: "early"})
 		a.put("db", 2, 0)
 		a.awaitArchived("db")
 		b.follow(client.FollowRequest{})
@@ -108,7 +108,7 @@ func TestSecondTermAsAStandbyCopiesASnapshotAgain(t *testing.T) {
 		w.await("the first copy", copied)
 
 		swap(a, b)
-		b.snapshot("db", client.BookmarkRequest{Name: "early", Remove: true})
+		b.snapshot("db", client.SnapshotRequest{Name: "early", Remove: true})
 		swap(b, a)
 		w.await("the second copy", copied)
 		b.want("db", "early", row(1))

@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -59,7 +60,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 		err = checkUnused(ctx, v, q.Unused)
 		precondition.Unused = true
 	case family != q.To.Family, next.Phase == writers.Activating, !yields(was, generation, q.To.Source.Volume, q.To.Generation):
-		err = fmt.Errorf("%w: volume %s has just been activated; see `blockrepl status %[2]s`", replica.ErrRefused, v.Name())
+		err = finding.Errorf("%w: volume %s has just been activated; see `%v`", replica.ErrRefused, v.Name(), finding.Run("status", v.Name()))
 	case !was.IsStandby():
 		now := s.server.Wall()
 		b = writers.Snapshot{Name: "before-standby-" + now.UTC().Format("20060102-150405"), Hold: true, AdminHold: true}.Mark()

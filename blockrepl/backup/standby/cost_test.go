@@ -134,7 +134,7 @@ func billedSites(t *testing.T, servers, volumes int, f func(w *world, b *bill, n
 			names = append(names, name)
 			w.a.create(name, 1<<20)
 			w.a.put(name, 1, 0)
-			w.a.snapshot(name, client.BookmarkRequest{Name: "first"})
+			w.a.snapshot(name, client.SnapshotRequest{Name: "first"})
 		}
 		w.b.follow(client.FollowRequest{})
 		for _, name := range names {
@@ -149,7 +149,7 @@ func billedSites(t *testing.T, servers, volumes int, f func(w *world, b *bill, n
 // Virtual hours are dear with six servers, so only the sites of one server show the rare requests.
 func TestIdleVolumesCostNextToNothing(t *testing.T) {
 	t.Run("three servers", func(t *testing.T) { checkIdleCost(t, 3, 2*time.Minute, 12) })
-	t.Run("one server", func(t *testing.T) { checkIdleCost(t, 1, *idleLength, 4+15) }) // $15 for the rare pulses, and the first one's listing
+	t.Run("one server", func(t *testing.T) { checkIdleCost(t, 1, *idleLength, 4) })
 }
 
 func checkIdleCost(t *testing.T, servers int, length time.Duration, dollarsMax float64) {
@@ -252,24 +252,12 @@ func TestHeartbeatsHideNoLag(t *testing.T) {
 	})
 }
 
-// A policy that was written for release 0.4.0 may allow only the directories which that uses.
-func TestVolumeHeartbeatsReplaceRefusedHeartbeats(t *testing.T) {
+func TestBackupsGoOnBehindRefusedHeartbeatsButAreNotConfirmed(t *testing.T) {
 	afterRefusal(t, "heartbeats/", []string{"one", "two"}, func(w *world) {
 		w.b.want("db", "", row(2))
-		if st := w.b.status("db").Standby; st.Late || st.SilentSeconds > 90 {
-			w.t.Errorf("the standby: %+v", st)
-		}
 		source := w.a.volume("db")
-		if st := source.Archived(); !st.HasAll(uint64(source.State().Committed)) || !strings.Contains(st.Failure, "heartbeat") {
+		if st := source.Archived(); st.HasAll(uint64(source.State().Committed)) || !strings.Contains(st.Failure, "heartbeat") {
 			w.t.Errorf("the source: %+v, %+v", st, st.Description)
-		}
-		w.b.activate(client.ActivateRequest{All: true})
-		time.Sleep(30 * time.Second)
-		store := w.b.Servers[0].Uploader().Options().Store
-		c, err := inventory.ReadCatalog(w.t.Context(), store, nil)
-		w.b.must(c, err)
-		if seen, err := c.Seen(w.t.Context(), &archive.Archive{Store: store, Volume: source.UUID()}); err != nil || time.Since(seen) > 90*time.Second {
-			w.t.Errorf("the source was last seen at %v, %v", seen, err)
 		}
 	})
 }

@@ -26,7 +26,9 @@ func (s *site) restore(source, at string) (stamps, client.FromArchiveReport, err
 		return "", r, err
 	}
 	s.must(s.operator().Create(ctx, name, client.CreateRequest{SizeBytes: r.VolumeBytes}))
-	defer func() { s.must(s.operator().Remove(ctx, name, client.RemoveRequest{Force: true})) }()
+	defer func() {
+		s.must(s.operator().Remove(ctx, name, client.RemoveRequest{Disconnect: true, NoMajority: true}))
+	}()
 	if r, err = s.operator().FromArchive(ctx, name, q); err != nil {
 		return "", r, err
 	}
@@ -82,7 +84,7 @@ func TestHalfARollbackIsNoMoment(t *testing.T) {
 		a.create("db", 8<<20)
 		a.keepHistory("db")
 		a.put("db", 1, 0, 1)
-		a.snapshot("db", client.BookmarkRequest{Name: "good"})
+		a.snapshot("db", client.SnapshotRequest{Name: "good"})
 		a.put("db", 2, 0, 1)
 		a.awaitArchived("db")
 		v := a.volume("db")
@@ -133,7 +135,7 @@ func TestInterruptedInitIsNoMomentUntilItIsRepeated(t *testing.T) {
 		a.must(nil, conn.Close())
 		a.awaitArchived("db")
 		half, at := v.State().Committed, instant()
-		_, err = a.operator().Bookmark(ctx, "db", client.BookmarkRequest{Name: "half"})
+		_, err = a.operator().Snapshot(ctx, "db", client.SnapshotRequest{Name: "half"})
 		wantRefusal(t, "a snapshot", err, "only a part of its content")
 		a.wantNoMoment("db", half, at, row(1))
 		w.await("half of the init at the standby", func() bool { return b.content("db", "") == "" })

@@ -3,15 +3,12 @@ package standby
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
-	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -34,9 +31,6 @@ const (
 	// clockSlack allows for clock skew: if two progress reports of a source are closer in time than this, their order
 	// is unknown.
 	clockSlack = 20 * time.Second
-	// listenEvery is the interval at which a follower reads the source's volume heartbeat, when no server heartbeat
-	// covers that source.
-	listenEvery = archive.VolumeHeartbeatEvery / 3
 )
 
 // follower is what a master remembers about a standby from one round of catching up to the next.
@@ -48,8 +42,6 @@ type follower struct {
 	// wrongCopies lists the copies of snapshots that the next visits replace.
 	wrongCopies []snapshot.Snapshot
 	unchecked   int64 // bytes of records since the last check of the free space
-	listened    time.Time
-	below       archive.BelowWatch
 
 	mu        sync.Mutex         // guards the fields below
 	interrupt context.CancelFunc // ends the running round; nil if there is none
@@ -61,16 +53,15 @@ type follower struct {
 // sourceProgress is what a follower has learned from the archive about its source's progress.
 type sourceProgress struct {
 	source           record.VolumeID
-	archive, cluster string
-	began            time.Time    // when this server began to follow the source
-	number           record.Seq   // the record number that the source last reported
-	spoke            time.Time    // when the source last reported its progress
-	current          time.Time    // the time of the newest report of the source that the standby had caught up with
-	volumeHeartbeats bool         // the source writes heartbeats even while it is idle, so silence means trouble
-	unwritten        bool         // the source holds only zeroes, whatever its record number
-	leftOut          bool         // the source has backup=no, so its writes do not reach the archive
-	news             archive.News // what the heartbeats last said about the source
-	unheard          error        // why the last round could not read the heartbeats
+	archive, cluster string     // empty until a round has read the source
+	began            time.Time  // when this server began to follow the source
+	number           record.Seq // the record number that the source last reported
+	spoke            time.Time  // when the source last reported its progress
+	current          time.Time  // the time of the newest report of the source that the standby had caught up with
+	unwritten        bool       // the source holds only zeroes, whatever its record number
+	leftOut          bool       // the source has backup=no, so its writes do not reach the archive
+	forked           bool       // the source's manifest says that the archive has another branch
+	unheard          error      // why the last round could not read the heartbeats
 	failure          error
 	failing          time.Time // when the current run of failed rounds began
 	notes            []string
@@ -208,9 +199,9 @@ func (s *Service) round(ctx context.Context, v *volume.Volume, f *follower) (not
 	return append(notes, more...), cmp.Or(stuck, err)
 }
 
-// listen records how far the source has written and when, from its manifest or description, its servers' heartbeats,
-// and its volume heartbeat.
-func (f *follower) listen(ctx context.Context, x *session) {
+// listen records how far the source has written and when, from its manifest or description, and its servers'
+// heartbeats.
+func (f *follower) listen(x *session) {
 	if h := x.source.Manifest; h == nil {
 		f.hear(x.state, x.source.Number, x.source.Written)
 	} else if len(h.Timelines) > 0 {
@@ -219,22 +210,11 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	if sign := x.news.Sign; !sign.Time.IsZero() {
 		f.hear(x.state, sign.Number, sign.Time)
 	}
-	volumeHeartbeats := x.source.Described
-	if !x.cached && !x.news.Live && time.Since(f.listened) >= listenEvery {
-		if p, err := x.a.VolumeHeartbeat(ctx); err == nil { // a failed read only makes the source look silent for longer
-			f.listened = time.Now()
-			volumeHeartbeats = true
-			f.hear(x.state, p.Number, p.Time)
-		} else if errors.Is(err, objstore.ErrMissing) {
-			f.listened = time.Now()
-		}
-	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.archive = x.a.Store.String()
 	f.cluster = x.source.Cluster
-	f.volumeHeartbeats = f.volumeHeartbeats || volumeHeartbeats
-	f.news = x.news
+	f.forked = x.source.Manifest != nil && x.source.Manifest.Forked
 	f.leftOut = x.source.LeftOut()
 	f.unwritten = x.source.Unwritten
 	if h := x.source.Manifest; h != nil {
@@ -299,7 +279,7 @@ func (h *sourceProgress) measure(st *client.StandbyStatus, state *writers.Standb
 		return fmt.Sprintf("the standby has not followed its source for %v%s", units.Short(now.Sub(h.failing).Truncate(time.Minute)), cause)
 	case copied && lag > lateAfter:
 		return fmt.Sprintf("the standby is %v behind its source%s", units.Short(lag.Truncate(time.Minute)), cause)
-	case h.volumeHeartbeats && silence > lateAfter && !state.Source.Removed:
+	case h.archive != "" && silence > lateAfter && !state.Source.Removed:
 		if h.failure == nil && h.unheard != nil {
 			return fmt.Sprintf("the standby cannot tell whether its source lives, because it cannot read the heartbeats: %v", h.unheard)
 		}
@@ -366,10 +346,10 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 				next = finding.Manual("in the source's cluster: " + finding.Run("volume set", cmp.Or(state.Source.Name, v.Name()), "backup=yes").Text)
 			}
 		}
-		if f.news.Twin && !st.Spare {
+		if f.forked && !st.Spare {
 			st.Late = true
-			why = append(why, whyTwin)
-			next = finding.Manual("stop the copy of the source's machines, or cut it off from the archive's store")
+			why = append(why, whyForked)
+			next = finding.Manual("in the source's cluster, see `" + finding.Run("backup status").Text + "`")
 		}
 	}
 	return st, why, next
@@ -409,8 +389,6 @@ func describeName(st *client.StandbyStatus, v *volume.Volume, policy *backupmeta
 	st.Late = true
 	return []string{whyMisnamed(w)}, finding.None
 }
-
-const whyTwin = "two running servers of the source have the same identity and use the archive, so the standby may have the writes of either"
 
 const whySpare = "the standby's source was replaced, or has another standby, so this standby is not needed"
 

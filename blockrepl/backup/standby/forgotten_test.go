@@ -10,13 +10,14 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-var archivedStateHint = regexp.MustCompile(`restore with --source (\S+) --at (\w+)`)
+var archivedStateHint = regexp.MustCompile(`--source (\S+) --at ([\w/]+)`)
 
 func TestForgottenStateIsRestoredOnlyOnPurpose(t *testing.T) {
 	(&world{tune: rareAudits}).begin(t, 1, 1, func(w *world) {
@@ -26,17 +27,17 @@ func TestForgottenStateIsRestoredOnlyOnPurpose(t *testing.T) {
 		w.await("the backup", a.vouches)
 		putBack := a.saveMachines()
 		a.put(disk, 2, slices.Repeat([]int{1}, 20)...)
-		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
-		a.snapshot(disk, client.BookmarkRequest{Name: "once"})
+		a.snapshot(disk, client.SnapshotRequest{Name: "s"})
+		a.snapshot(disk, client.SnapshotRequest{Name: "once"})
 		time.Sleep(time.Minute) // virtual time, for the record that detaches the client
 		w.await("the backup of the snapshots", a.vouches)
 		a.wantRestored(disk, "s", row(1, 2))
 		before := instant()
 		putBack()
 		a.put(disk, 3, 2)
-		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+		a.snapshot(disk, client.SnapshotRequest{Name: "s"})
 		after := instant()
-		for _, q := range [][2]string{{disk, "s"}, {disk, ""}, {disk, after}, {a.volume(disk).UUID().String(), after}} {
+		for _, q := range [][2]string{{disk, "s"}, {disk, ""}, {disk, before}, {disk, after}, {a.volume(disk).UUID().String(), after}} {
 			got, _, err := a.restore(q[0], q[1])
 			hint := archivedStateHint.FindStringSubmatch(fmt.Sprint(err))
 			if hint == nil {
@@ -45,11 +46,10 @@ func TestForgottenStateIsRestoredOnlyOnPurpose(t *testing.T) {
 			if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeRefused {
 				w.t.Errorf("%q: got %#v, want the code of a refusal", q, err)
 			}
-			if r := a.wantRestored(hint[1], hint[2], row(1, 2)); len(r.Remarks) == 0 {
+			if r := a.wantRestored(hint[1], hint[2], row(1, 2)); len(r.Remarks) == 0 && !branchHint.MatchString(hint[0]) {
 				w.t.Errorf("%q gives no remark", hint[0])
 			}
 		}
-		a.wantRestored(disk, before, row(1, 2))
 		a.wantRestored(disk, "once", row(1, 2))
 
 		// The Kubernetes driver has a name or a claim resolved first, and then restores by id.
@@ -115,7 +115,7 @@ func TestEveryServerRefusesForgottenWritesWhileTheMasterLives(t *testing.T) {
 		for i := range a.Servers {
 			want(i, "", true, 0)
 			want(i, after, true, 0)
-			want(i, between, false, 1)
+			want(i, between, true, 0)
 			want(i, fmt.Sprint(end.Seq), false, 1)
 		}
 		master := a.masterOf(disk)
@@ -151,7 +151,7 @@ func TestForgottenWritesAreRefusedAfterTheJournalIsTrimmed(t *testing.T) {
 	(&world{tune: rareAudits}).begin(t, 1, 1, func(w *world) {
 		a, ctx := w.a, w.t.Context()
 		a.create(disk, 8*slotApart)
-		a.must(a.operator().Set(ctx, disk, client.SetRequest{KeepBytes: 1 << 16}))
+		a.must(a.api().SetUnchecked(ctx, disk, client.SetRequest{KeepBytes: 1 << 16}))
 		a.put(disk, 1, 0)
 		w.await("the backup", a.vouches)
 		shared := a.volume(disk).Journal().Last()
@@ -202,4 +202,37 @@ func TestAuditMendsTheBackupOfAnIdleVolumeThatWasPutBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Bug: the name of a snapshot gave whichever branch had last stored the volume's description.
+func TestSnapshotBeyondAForkIsRefusedWithoutAMaster(t *testing.T) {
+	(&world{tune: rareAudits}).begin(t, 1, 1, func(w *world) {
+		a := w.a
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0)
+		w.await("the backup", a.vouches)
+		a.snapshot(disk, client.SnapshotRequest{Name: "early"})
+		time.Sleep(time.Minute) // virtual time, for the record that detaches the client
+		w.await("the backup of the first snapshot", a.vouches)
+		v := a.volume(disk)
+		shared := v.Journal().Last()
+		other := record.NewZero(0, slotBytes)
+		other.Volume, other.Origin = v.UUID(), a.Servers[0].ID()
+		other.Seal(v.State().Epoch, shared, time.Now().UnixNano())
+		a.put(disk, 2, 1)
+		a.snapshot(disk, client.SnapshotRequest{Name: "late"})
+		w.await("the backup of the second snapshot", a.vouches)
+		a.killAll()
+		stored := archive.Archive{Store: w.bucket.At(archivetest.OtherKeys), Volume: other.Volume}
+		w.b.must(stored.PutRecords(w.t.Context(), shared, []*record.Record{other}))
+		got, _, err := w.b.restore(disk, "late")
+		if !branchHint.MatchString(fmt.Sprint(err)) {
+			w.t.Errorf("got %v, %v; want a refusal that lists the branches", got, err)
+		}
+		wantRefusal(w.t, "the restore by name", err, fmt.Sprintf("--source %s --at late", other.Volume))
+		if r := w.b.wantRestored(other.Volume.String(), "late", row(1, 2)); !branchHint.MatchString(fmt.Sprint(r.Remarks)) {
+			w.t.Errorf("the remarks %q do not offer the other branch", r.Remarks)
+		}
+		w.b.wantRestored(disk, "early", row(1))
+	})
 }

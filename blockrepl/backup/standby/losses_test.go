@@ -35,16 +35,12 @@ func TestBackupWaitVouchesOnlyAfterALossIsMended(t *testing.T) {
 	for name, spoil := range map[string]func(w *world){
 		"lost manifest and data": func(w *world) { w.loseAll("heads/", "chunks/") },
 		"lost data":              func(w *world) { w.loseAll("chunks/") },
-		"lost data, master of 0.5.0": func(w *world) {
-			w.a.Hide(w.a.masterOf(disk), "archive-end")
-			w.loseAll("chunks/")
-		},
-		"cold data":        func(w *world) { w.bucket.Freeze("volumes/" + w.a.volume(disk).UUID().String() + "/chunks/") },
-		"lost base":        func(w *world) { w.loseAll("bases/") },
-		"lost bucket":      func(w *world) { w.loseAll("") },
-		"cold manifest":    func(w *world) { w.bucket.Freeze("heads/") },
-		"cold description": func(w *world) { w.bucket.Freeze("descriptions/") },
-		"cold bucket":      func(w *world) { w.bucket.Freeze("") },
+		"cold data":              func(w *world) { w.bucket.Freeze("volumes/" + w.a.volume(disk).UUID().String() + "/chunks/") },
+		"lost base":              func(w *world) { w.loseAll("bases/") },
+		"lost bucket":            func(w *world) { w.loseAll("") },
+		"cold manifest":          func(w *world) { w.bucket.Freeze("heads/") },
+		"cold description":       func(w *world) { w.bucket.Freeze("descriptions/") },
+		"cold bucket":            func(w *world) { w.bucket.Freeze("") },
 		"damaged manifest": func(w *world) {
 			w.a.must(nil, w.bucket.At(0).Put(w.t.Context(), "heads/"+w.a.volume(disk).UUID().String(), []byte("rot"), false))
 		},
@@ -81,7 +77,7 @@ func TestSnapshotIsUnprovenUntilItsBaseIsCompared(t *testing.T) {
 		a := w.a
 		a.create(disk, 8*slotApart)
 		a.put(disk, 1, 0)
-		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+		a.snapshot(disk, client.SnapshotRequest{Name: "s"})
 		a.put(disk, 2, 0)
 		a.awaitArchived(disk)
 		a.killAll()

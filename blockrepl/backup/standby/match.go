@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -243,7 +244,7 @@ func pairKin(policy *backupmeta.Follow, e source, here *site, kin *local, comman
 	case s.Source.Volume != e.Volume && e.Generation() == generation && e.named && kin.follows(policy):
 		p.action = client.FollowCreates
 		p.volume = nil
-		p.wait = fmt.Errorf("two clusters have activated the volume, and the standby %s follows the other cluster; to get a new standby: blockrepl volume remove %[1]s", kin.Name)
+		p.wait = finding.Errorf("two clusters have activated the volume, and the standby %s follows the other cluster; to get a new standby: %v", kin.Name, finding.Run("volume remove", kin.Name))
 		return p, wanted && !policy.Stopped
 	case s.Source.Volume != e.Volume:
 		p.retarget = true

@@ -1,7 +1,6 @@
 package standby
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,13 +11,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: proof.go, with the result of a comparison. Does: stores that result in the standby's state, and replaces
@@ -31,9 +29,6 @@ const differenceKept = 30 * 24 * time.Hour
 func (x *session) actOn(ctx context.Context, found *proofResult, theirs *archive.Proof) error {
 	if found.snapshot != nil {
 		return x.actOnCopy(ctx, found)
-	}
-	if found.strayedAt > 0 {
-		return x.actOnStray(ctx, found, theirs)
 	}
 	p := proofOf(x.state)
 	if len(found.Differing) > 0 {
@@ -58,21 +53,6 @@ func (x *session) actOn(ctx context.Context, found *proofResult, theirs *archive
 	defer x.f.mu.Unlock()
 	x.f.proof.equal = found
 	return nil
-}
-
-// actOnStray is actOn for a standby whose history the source has left. It gives up the standby's position, so that the
-// next round compares all content with a base (full backup).
-func (x *session) actOnStray(ctx context.Context, found *proofResult, theirs *archive.Proof) error {
-	x.f.forgetProof()
-	if found.at != x.state.Has.Pos() || !found.isAgainst(theirs) {
-		return nil // one side has moved, so the next comparison decides
-	}
-	p := proofOf(x.state)
-	p.Differences = archive.WithDifference(p.Differences, archive.HistoryDifference(found.strayedAt, record.Seq(theirs.Number), x.v.State().Size, found.time))
-	if err := x.storeProof(ctx, p); err != nil {
-		return err
-	}
-	return x.commit(ctx, writers.NoCommand, func(s *writers.Standby) { s.Has.Void = true })
 }
 
 // actOnCopy is actOn for the copy of a snapshot. It marks a wrong copy, so that the next round copies the snapshot again.
@@ -200,23 +180,11 @@ func (x *session) mendRange(ctx context.Context, view *restore.View, i int64) er
 	if zero {
 		clear(have)
 	}
-	var writes, zeroes repair.Set
-	for lo := int64(0); lo < within.Len(); lo += sums.BlockBytes {
-		switch b := (record.Extent{Lo: lo, Hi: min(lo+sums.BlockBytes, within.Len())}); {
-		case unread == nil && bytes.Equal(want[b.Lo:b.Hi], have[b.Lo:b.Hi]):
-		case record.IsZero(want[b.Lo:b.Hi]):
-			zeroes.Append(b)
-		default:
-			writes.Append(b)
+	for b, same := range blockrun.Equal(want, have, 0, sums.BlockBytes) {
+		if same && unread == nil {
+			continue
 		}
-	}
-	for _, b := range zeroes {
-		if err := to.Zero(within.Lo+b.Lo, b.Len()); err != nil {
-			return err
-		}
-	}
-	for _, b := range writes {
-		if err := to.Write(want[b.Lo:b.Hi], within.Lo+b.Lo); err != nil {
+		if err := x.content.Write(want[b.Lo:b.Hi], within.Lo+b.Lo); err != nil { // it turns zeroes into holes
 			return err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -32,7 +33,7 @@ const (
 	// first. The copy needs an expiry of its own for the time after an activation.
 	expiryMargin = time.Hour
 	// visitRetry is the longest pause before the standby tries again to copy a snapshot that the archive could not
-	// supply. visitAgain is the pause if the snapshot was copied and then dropped for lack of space, or is damaged in
+	// supply. visitAgain is the pause if the snapshot was copied and then lost, or is damaged in
 	// the archive.
 	visitRetry = 5 * time.Minute
 	visitAgain = 24 * time.Hour
@@ -137,7 +138,7 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 			case err != nil:
 				return notes, err
 			default:
-				visits[key] = outcome{time.Now().Add(visitAgain), 0, "the snapshot could not be kept; see `blockrepl events`"}
+				visits[key] = outcome{time.Now().Add(visitAgain), 0, "the snapshot could not be kept; see `" + finding.Run("events").Text + "`"}
 			}
 		}
 		if _, there := x.find(s.Name); !there {

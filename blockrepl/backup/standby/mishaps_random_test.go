@@ -140,7 +140,32 @@ func (m *mishaps) putBackSource() {
 	putBack()
 	m.states, m.kept = states, kept
 	m.ledger.see(disk, m.now())
+	m.checkFork()
 	m.liveOn(m.from)
+}
+
+// checkFork checks rule F4 at the other site, which cannot ask the source's master: once the source has reported a fork or
+// a current backup, a restore lists the branches, or gives the source's present content.
+func (m *mishaps) checkFork() {
+	if m.lossy {
+		return
+	}
+	m.calm()
+	m.write()
+	v := m.from.volume(disk)
+	number := uint64(v.State().Committed)
+	m.await("the source's branch in the archive", func() bool {
+		return slices.ContainsFunc(m.from.running(), func(s *server.Server) bool {
+			st := s.Volume(disk).Archived()
+			return st != nil && (st.Forked || st.Has(number))
+		})
+	})
+	got, _, err := m.to.restore(v.UUID().String(), "")
+	if client.CauseOf(err) == client.CauseAmbiguous && branchHint.MatchString(err.Error()) {
+		m.seen["a restore lists branches"]++
+	} else if err != nil || got != m.now() {
+		m.t.Fatalf("the other site restores %v, %v; want %v, or the branches", got, err, m.now())
+	}
 }
 
 func (m *mishaps) putBackStandby() {

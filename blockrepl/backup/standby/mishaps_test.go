@@ -87,7 +87,7 @@ func (s *site) acceptImage(name string, stamp uint16) (content stamps) {
 	s.w.await("all copies with the accepted image", func() bool {
 		time.Sleep(5 * time.Second)
 		// The command is refused unless the other servers have formed a side of their own.
-		_, _ = s.Operator(master).Resolve(ctx, name, client.ResolveRequest{Keep: s.Addrs[master].ID.String()})
+		_, _ = s.Operator(master).Resolve(ctx, name, client.ResolveRequest{Keep: s.Addrs[master].ID.String(), AcceptLoss: true})
 		st := servertest.StatusOf(s.Servers[master].Volume(name))
 		return st.State == client.StateHealthy || len(st.InSync) == len(s.Servers) && strings.Contains(st.Reason, "is lost")
 	})
@@ -191,7 +191,7 @@ func TestAcceptedImageAltersNoSnapshot(t *testing.T) {
 				a.put(disk, 1, 0, 1)
 				a.awaitArchived(disk)
 				a.put(disk, 2, 1)
-				a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+				a.snapshot(disk, client.SnapshotRequest{Name: "s"})
 				a.put(disk, 3, 0)
 				a.awaitArchived(disk)
 				w.await("the snapshot in the archived description", func() bool {
@@ -218,7 +218,7 @@ func TestAcceptedLossAltersNoSnapshot(t *testing.T) {
 		a, ctx := w.a, w.t.Context()
 		a.create(disk, 8*slotApart)
 		a.put(disk, 1, 0, 1)
-		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+		a.snapshot(disk, client.SnapshotRequest{Name: "s"})
 		a.awaitArchived(disk)
 		time.Sleep(time.Minute) // a checkpoint passes the writes, so that no redo repeats them
 		master, path := a.masterOf(disk), a.volume(disk).Image.Path()
@@ -305,17 +305,17 @@ func TestArchiveAndStandbyFollowServersThatWerePutBack(t *testing.T) {
 				want := a.content(disk, "").with(5, 3)
 				putBack := a.saveMachines()
 				a.put(disk, 2, slices.Repeat([]int{1, 4}, 10)...)
-				a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+				a.snapshot(disk, client.SnapshotRequest{Name: "s"})
 				b.awaitFollowed(a, disk)
 				putBack()
 				a.put(disk, 3, slices.Repeat([]int{5}, writes)...)
-				a.snapshot(disk, client.BookmarkRequest{Name: "s"})
-				time.Sleep(4 * time.Minute) // the description has the new snapshot, and the records are still the abandoned ones
+				a.snapshot(disk, client.SnapshotRequest{Name: "s"})
+				time.Sleep(4 * time.Minute) // the description has the new snapshot, and the manifest still follows the other branch
 				if got, _, err := a.restore(disk, "s"); err == nil && got != want {
 					a.w.t.Errorf("the snapshot is restored as %v, want %v", got, want)
 				}
-				if got, r, err := a.restore(disk, ""); err == nil && got != want && !strings.Contains(fmt.Sprint(r.Remarks), "forgotten writes") {
-					a.w.t.Errorf("the forgotten history is restored with the remarks %q", r.Remarks)
+				if got, _, err := b.restore(a.volume(disk).UUID().String(), ""); err == nil && got != want {
+					a.w.t.Errorf("another site restores the forgotten branch, %v", got)
 				}
 				wantEverywhere(a, b, want)
 				a.w.await("the new snapshot", func() bool { return b.snapshots(disk)["s"].Time.Equal(a.snapshots(disk)["s"].Time) })
@@ -373,7 +373,7 @@ func TestRepairedBlockLeavesArchiveAndStandby(t *testing.T) {
 				if a.volume(disk).Archived().Has(1) {
 					w.t.Error("the master vouches for the base from before the repair")
 				}
-				a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+				a.snapshot(disk, client.SnapshotRequest{Name: "s"})
 				a.put(disk, 1, 0)
 				time.Sleep(5 * time.Second) // every copy declares the break
 				a.faults(archivetest.Faults{})
@@ -409,9 +409,9 @@ func TestBaseOfAFetchedSnapshotHasNoLaterData(t *testing.T) {
 func (s *site) archiveFetchedSnapshot() stamps {
 	ctx := s.w.t.Context()
 	s.must(s.operator().Create(ctx, disk, client.CreateRequest{SizeBytes: 8 * slotApart, OnDegraded: "continue"}))
-	s.must(s.operator().Set(ctx, disk, client.SetRequest{KeepBytes: 1 << 16, Backup: new(false)}))
+	s.must(s.api().SetUnchecked(ctx, disk, client.SetRequest{KeepBytes: 1 << 16, Backup: new(false)}))
 	s.put(disk, 1, 0, 1, 2, 3, 4, 5)
-	s.snapshot(disk, client.BookmarkRequest{Name: "s", Hold: true})
+	s.snapshot(disk, client.SnapshotRequest{Name: "s", Hold: true})
 	want, master := s.content(disk, ""), s.masterOf(disk)
 	time.Sleep(time.Second)
 	s.Stop(1-master, false)

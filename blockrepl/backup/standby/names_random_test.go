@@ -171,14 +171,14 @@ func (p *story) swap() {
 
 func (p *story) rollBack() {
 	name, snapshot := pick(p, p.names()), fmt.Sprint("s", len(p.taken))
-	p.from.snapshot(name, client.BookmarkRequest{Name: snapshot})
+	p.from.snapshot(name, client.SnapshotRequest{Name: snapshot})
 	p.taken[snapshot] = p.now[name].content
 	p.write(name)
 	p.sight()
 	v := p.from.volume(name)
 	first := v.State().Committed
 	p.note("a rollback", name, snapshot)
-	p.from.must(p.from.operator().Rollback(p.t.Context(), name, client.RollbackRequest{To: snapshot, Force: true}))
+	p.from.must(p.from.operator().Rollback(p.t.Context(), name, client.RollbackRequest{To: snapshot, IgnoreSpace: true, Disconnect: true}))
 	p.see(name, p.taken[snapshot])
 	p.fills = append(p.fills, numbers{v.UUID(), first, v.State().Committed})
 }
@@ -203,7 +203,7 @@ func (p *story) removeStandby() {
 	if names := p.to.volumeNames(); len(names) > 0 {
 		name := pick(p, names)
 		p.note("a removal of a standby", name)
-		_, err := p.to.operator().Remove(p.t.Context(), name, client.RemoveRequest{Force: true})
+		_, err := p.to.operator().Remove(p.t.Context(), name, client.RemoveRequest{Disconnect: true, NoMajority: true, AcceptLoss: true})
 		p.logf("%v", err) // the follower may have just renamed it
 	}
 }
@@ -241,7 +241,11 @@ func (p *story) recover() {
 				found = append(found, st.Servers[i].Found()...)
 			}
 			if i := slices.IndexFunc(found, func(f client.FoundImage) bool { return f.UUID == ids[name] }); err == nil && i >= 0 {
-				r, err = p.from.operator().Recover(p.t.Context(), client.RecoverRequest{Volume: name, From: found[i].Path})
+				q := client.RecoverRequest{Volume: name, From: found[i].Path}
+				if r, err = p.from.operator().Recover(p.t.Context(), q); err != nil && strings.Contains(err.Error(), "--accept-loss") {
+					q.AcceptLoss = true
+					r, err = p.from.operator().Recover(p.t.Context(), q)
+				}
 			}
 			if err != nil {
 				p.logf("%v", err)
@@ -420,5 +424,5 @@ func (s *site) volumeNames() (names []string) {
 
 func (s *site) remove(name string) {
 	s.w.t.Helper()
-	s.must(s.operator().Remove(s.w.t.Context(), name, client.RemoveRequest{Force: true}))
+	s.must(s.operator().Remove(s.w.t.Context(), name, client.RemoveRequest{Disconnect: true, NoMajority: true, AcceptLoss: true}))
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
-	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -17,8 +17,9 @@ func TestStandbyPinsOnlyWhileItCatchesUp(t *testing.T) {
 		w.a.awaitArchived("db")
 		source := &archive.Archive{Store: w.bucket.At(w.a.index), Volume: w.a.volume("db").UUID()}
 		isPinned := func() bool {
-			readers, err := retention.Readers(w.t.Context(), source)
+			pins, err := objstore.ListObjects(w.t.Context(), source.Store, source.Dir(objstore.PinsDir))
 			w.a.must(nil, err)
+			readers, _ := archive.SplitReaderPins(pins, time.Now())
 			return len(readers) > 0
 		}
 		w.b.faults(archivetest.Faults{Slow: time.Second})

@@ -156,8 +156,8 @@ func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []strin
 		switch {
 		case old.ID == p.policy.ID || old.Stopped || !shares:
 		case len(staying) > 0:
-			lines = append(lines, fmt.Sprintf("%s still follow the earlier address of %s; to move all standbys: blockrepl backup follow --stop, and then repeat this command",
-				units.Some(staying, 5), address))
+			lines = append(lines, fmt.Sprintf("%s still follow the earlier address of %s; to move all standbys: %v, and then repeat this command",
+				units.Some(staying, 5), address, finding.Run("backup follow", "--stop")))
 		case len(moved) > 0:
 			if err := s.stopPolicies(ctx, []string{old.ID}, p.command); err != nil {
 				return lines, err

@@ -3,7 +3,6 @@ package standby
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -71,7 +71,7 @@ func (s *Service) pollVolumes(ctx context.Context) []local {
 }
 
 func errNoMaster(l *local) error {
-	return fault.Because(client.CauseUnavailable, fmt.Errorf("volume %s has no master that serves it; see `blockrepl status %[1]s`", l.Name))
+	return fault.Because(client.CauseUnavailable, finding.Errorf("volume %s has no master that serves it; see `%v`", l.Name, finding.Run("status", l.Name)))
 }
 
 // atMaster calls a route on a volume's master.

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -59,9 +60,6 @@ type proofResult struct {
 	ended    time.Time
 	// irreplaceable is why the archive cannot supply a snapshot whose copy differs, or nil.
 	irreplaceable error
-	// strayedAt is the first number after the fork if the source has left the history of at, or 0. If it is set, no
-	// content was compared.
-	strayedAt record.Seq
 }
 
 // isAgainst reports whether the comparison f has used the source's present proof. f may be nil.
@@ -138,10 +136,9 @@ func needsComparison(s archive.Snapshot, own []client.Difference, theirs *archiv
 // comparer is one step of the job that compares a standby.
 type comparer struct {
 	*Service
-	f   *follower
-	v   *volume.Volume
-	a   archive.Archive
-	has writers.Moment // the state that is measured
+	f *follower
+	v *volume.Volume
+	a archive.Archive
 	proofResult
 }
 
@@ -174,7 +171,7 @@ func (c *comparer) offer(compare func(context.Context) error) {
 		}
 		f.proof.found = &c.proofResult
 		c.Digests = nil // they are large, and no longer needed
-		if len(c.Differing) > 0 || c.strayedAt > 0 {
+		if len(c.Differing) > 0 {
 			return uploader.ErrDiffers
 		}
 		return nil
@@ -207,29 +204,11 @@ func (c *comparer) compareContent(ctx context.Context, last *proofResult) error 
 	// leaves blocks unchecked only if its next base comes within a day.
 	measured.Thorough = last == nil || last.against.Base != c.against.Base || c.against.UncheckedBytes == 0
 	plan, err := restore.PlanProven(ctx, &c.a, &c.against, c.at)
-	if errors.Is(err, restore.ErrOtherHistory) || errors.Is(err, archive.ErrUnproven) || archive.IsDamage(err) {
-		return c.compareHistory(ctx, err)
-	}
 	if err == nil {
 		defer plan.PinIfSlow(ctx, c.pinner())()
 		c.Comparison, err = plan.Compare(ctx, measured, false)
 	}
 	return err
-}
-
-// compareHistory sets c.strayedAt if the source has left the standby's history, and the archive can supply the present one.
-// unplanned is why the content cannot be compared, and is returned if the history does not explain it.
-func (c *comparer) compareHistory(ctx context.Context, unplanned error) error {
-	first, err := c.a.LeftAt(ctx, c.has)
-	if first == 0 {
-		return cmp.Or(err, unplanned)
-	}
-	if _, err := restore.PlanNewest(ctx, &c.a); err != nil {
-		return fmt.Errorf("%w, and the source's newest state cannot be restored: %w", restore.ErrOtherHistory, err)
-	}
-	c.strayedAt = first
-	c.Comparison = new(archive.Comparison)
-	return nil
 }
 
 // beginMeasuring fixes the standby's content between two rounds, and sets c.at to its position in the source.
@@ -255,7 +234,6 @@ func (c *comparer) beginMeasuring(ctx context.Context) (*uploader.Measuring, err
 		m.Close()
 		return nil, errMoving
 	}
-	c.has = state.Has
 	c.at = state.Has.Pos()
 	return m, nil
 }
@@ -310,7 +288,7 @@ func (h *sourceProgress) describeProof(p *client.Proof, now time.Time) string {
 		p.Failure = archive.ErrUnproven.Error()
 	}
 	p.Overdue = !theirs.Time.IsZero() && !h.proof.possible.IsZero() && min(now.Sub(h.proof.possible), now.Sub(p.Time)) > uploader.ProofOverdue
-	return cmp.Or(h.sourceDifference(), p.Trouble("the standby"))
+	return cmp.Or(h.sourceDifference(), wording.ProofTrouble(p, "the standby"))
 }
 
 // knownDifference returns why an activation would give wrong content, or "".
@@ -318,10 +296,7 @@ func (f *follower) knownDifference(state *writers.Standby) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if own := proofOf(state); own.Differs() {
-		return own.Trouble("the standby")
-	}
-	if f.news.Twin {
-		return cmp.Or(f.sourceDifference(), whyTwin)
+		return wording.ProofTrouble(&own, "the standby")
 	}
 	return f.sourceDifference()
 }
@@ -330,5 +305,5 @@ func (h *sourceProgress) sourceDifference() string {
 	if !h.proof.source.Differs() {
 		return ""
 	}
-	return h.proof.source.Trouble("the standby may be wrong, because its source's backup")
+	return wording.ProofTrouble(&h.proof.source, "the standby may be wrong, because its source's backup")
 }

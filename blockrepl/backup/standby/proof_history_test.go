@@ -41,19 +41,16 @@ func withForgottenWrites(t *testing.T, servers int, f func(w *provenWorld, base 
 	})
 }
 
-func TestProofMendsAStandbyOnALongerForgottenHistory(t *testing.T) {
+func TestProofFindsAStandbyOnALongerForgottenHistory(t *testing.T) {
 	withForgottenWrites(t, 1, func(w *provenWorld, base *archive.Base) {
 		w.a.put(disk, 3, 2)
-		w.awaitProofs(0, 1)
-		if got, want := w.b.proof().Differences[0].First, uint64(base.At.Seq-19); got > want {
-			w.t.Errorf("the difference begins at %d, after the first forgotten record %d", got, want)
-		}
+		w.await("the standby's return", func() bool { return w.b.volume(disk).Standby().Has.Seq < base.At.Seq })
+		w.b.awaitSameRecord(w.a, disk)
 		w.wantEverywhere(1, 2, 3)
-		w.b.wantProofEvents()
 	})
 }
 
-func TestProofMendsAnArchiveThatEndsInALongerForgottenHistory(t *testing.T) {
+func TestProofFindsAnArchiveThatEndsInALongerForgottenHistory(t *testing.T) {
 	withForgottenWrites(t, 2, func(w *provenWorld, base *archive.Base) {
 		a, ctx := w.a, w.t.Context()
 		copied, err := w.archive().CopyChunks(ctx, flatOf(0, 2), archive.CopyOptions{})
@@ -61,15 +58,15 @@ func TestProofMendsAnArchiveThatEndsInALongerForgottenHistory(t *testing.T) {
 		base.Layers = copied.Layers
 		a.must(nil, w.archive().PutBase(ctx, base))
 		a.put(disk, 3, 2)
-		w.await("the failure of the proof", func() bool { return strings.Contains(a.proof().Failure, archive.ErrStrayEnd.Error()) })
+		w.await("the failure of the proof", func() bool { return strings.Contains(a.proof().Failure, "2 branches") })
 		if a.vouches() {
 			w.t.Error("`backup wait` succeeds")
 		}
 		plan, err := restore.PlanNewest(ctx, w.archive())
 		w.wantRestored(plan, err, 0, 2) // nothing is given up at once
-		w.awaitProofs(1, 0)
+		w.await("the mended backup", a.vouches)
+		w.await("the standby's return", func() bool { return w.b.volume(disk).Standby().Has.Seq < base.At.Seq })
 		w.b.awaitSameRecord(a, disk)
 		w.wantEverywhere(1, 2, 3)
-		a.wantProofEvents()
 	})
 }

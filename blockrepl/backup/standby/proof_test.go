@@ -2,6 +2,7 @@ package standby_test
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -73,7 +75,6 @@ func (s provenStore) Get(ctx context.Context, name string, bytesMax int) ([]byte
 type provenWorld struct {
 	world
 	refusesBases atomic.Bool
-	oldStandbys  atomic.Bool            // for the servers that start from now on
 	unreadable   atomic.Pointer[string] // a part of the names of the objects that cannot be read
 	sumReads     atomic.Int64
 }
@@ -84,9 +85,6 @@ func proven(t *testing.T, n int, bases time.Duration, f func(w *provenWorld, a, 
 	w.tune = func(_ *site, o *server.Options) {
 		o.Archive.Store = provenStore{o.Archive.Store, w}
 		o.Archive.Bases = bases
-		if w.oldStandbys.Load() {
-			o.Archive.OldStandbys = new(true)
-		}
 	}
 	w.begin(t, 1, n, func(*world) {
 		w.a.create("db", 8<<20)
@@ -226,6 +224,13 @@ func TestProofMendsAnImageWithoutChecksumsAndNamesTheWrongMoments(t *testing.T) 
 			if got := plan.Doubt(plan.Manifest); (got != "") != want {
 				t.Errorf("a restore to number %d warns %q", upto, got)
 			}
+			for _, accepts := range []bool{false, true} {
+				_, err := a.operator().PlanRestore(w.t.Context(), "back", client.FromArchiveRequest{Volume: "db", To: fmt.Sprint(upto), AcceptLoss: accepts})
+				advice := fmt.Sprintf("blockrepl backup restore NEW --source %s --at %d --accept-loss", plan.Manifest.Volume, upto)
+				if refused := err != nil && strings.Contains(err.Error(), advice); refused != (want && !accepts) || err != nil && !refused {
+					t.Errorf("a restore to number %d that accepts a loss: %v; got %v", upto, accepts, err)
+				}
+			}
 		}
 	})
 }
@@ -310,7 +315,7 @@ func (w *provenWorld) awaitLastBase() *archive.Base {
 func TestProofMendsAStandbyAndItsSnapshot(t *testing.T) {
 	proven(t, 1, time.Minute, func(w *provenWorld, a, b *site) {
 		b.alter(1, 9)
-		a.snapshot("db", client.BookmarkRequest{Name: "s", Hold: true})
+		a.snapshot("db", client.SnapshotRequest{Name: "s", Hold: true})
 		a.put("db", 3, 0)
 		w.awaitProofs(0, 2)
 		w.wantEverywhere(3, 2)
@@ -321,7 +326,7 @@ func TestProofMendsAStandbyAndItsSnapshot(t *testing.T) {
 func TestProofMendsASnapshotsBaseWithLaterData(t *testing.T) {
 	proven(t, 1, time.Minute, func(w *provenWorld, a, b *site) {
 		b.alter(2, 3) // as if the standby had copied the wrong base
-		a.snapshot("db", client.BookmarkRequest{Name: "s"})
+		a.snapshot("db", client.SnapshotRequest{Name: "s"})
 		a.put("db", 3, 2)
 		taken := a.snapshots("db")["s"]
 		s := archive.Snapshot{Name: "s", Number: record.Seq(taken.Seq), Time: taken.Time}
@@ -450,31 +455,10 @@ func TestActivationNamesABreakWithoutReadingTheArchive(t *testing.T) {
 		w.outvoteWithoutABase()
 		b.faults(storeGone)
 		for _, dryRun := range []bool{true, false} {
-			if r := b.activate(client.ActivateRequest{All: true, DryRun: dryRun}); !strings.Contains(r[0].Incomplete, "has repaired blocks") || !strings.HasPrefix(r[0].Warning(), "some blocks may be wrong") {
+			if r := b.activate(client.ActivateRequest{All: true, DryRun: dryRun}); !strings.Contains(r[0].Incomplete, "has repaired blocks") || !strings.HasPrefix(wording.ActivationWarning(r[0]), "some blocks may be wrong") {
 				t.Errorf("dry run %v: got %+v", dryRun, r)
 			}
 		}
-	})
-}
-
-func TestDifferenceEndsAlthoughOldStandbysIsSet(t *testing.T) {
-	proven(t, 1, time.Minute, func(w *provenWorld, a, _ *site) {
-		w.refusesBases.Store(true)
-		a.alter(1, 7)
-		a.put("db", 3, 0) // its checkpoint samples the altered image, which the next start would otherwise refuse
-		time.Sleep(time.Minute)
-		w.await("the difference in the manifest", func() bool {
-			h, err := w.archive().Manifest(w.t.Context())
-			return err == nil && h.Proof.Differs()
-		})
-		a.killAll()
-		w.oldStandbys.Store(true)
-		w.refusesBases.Store(false)
-		a.startAll()
-		w.await("the repair", func() bool {
-			p := a.proof()
-			return len(p.Differences) > 0 && !p.Unmended() && strings.Contains(p.Failure, "old_standbys")
-		})
 	})
 }
 
@@ -482,7 +466,7 @@ func TestWrongSnapshotStaysUntilItCanBeRestoredAndKeepsItsHold(t *testing.T) {
 	proven(t, 1, time.Minute, func(w *provenWorld, a, b *site) {
 		w.unreadable.Store(new("-base-")) // the digests of a base, which only a restore reads
 		b.alter(1, 9)
-		a.snapshot("db", client.BookmarkRequest{Name: "s", Hold: true})
+		a.snapshot("db", client.SnapshotRequest{Name: "s", Hold: true})
 		a.put("db", 3, 0)
 		w.await("the standby's repair", func() bool { p := b.proof(); return len(p.Differences) > 0 && !p.Differs() })
 		time.Sleep(time.Minute)

@@ -89,7 +89,7 @@ func (p *play) note(what string) {
 
 func (p *play) run() {
 	p.from.create(disk, p.size)
-	p.from.must(p.from.operator().Set(p.t.Context(), disk, client.SetRequest{KeepBytes: 1 << 16})) // so that an outage makes a gap
+	p.from.must(p.from.api().SetUnchecked(p.t.Context(), disk, client.SetRequest{KeepBytes: 1 << 16})) // so that an outage makes a gap
 	p.states = []state{{}}
 	p.write()
 	p.takeSnapshot()
@@ -202,7 +202,7 @@ func (p *play) consistent() *client.Client {
 
 func (p *play) takeSnapshot() {
 	name := fmt.Sprint("s", len(p.taken))
-	p.from.must(p.consistent().Bookmark(p.t.Context(), disk, client.BookmarkRequest{Name: name}))
+	p.from.must(p.consistent().Snapshot(p.t.Context(), disk, client.SnapshotRequest{Name: name}))
 	p.taken[name], p.kept = p.now(), append(p.kept, name)
 	p.logf("snapshot %s at %d", name, p.number())
 }
@@ -210,7 +210,7 @@ func (p *play) takeSnapshot() {
 func (p *play) removeSnapshot() {
 	if len(p.kept) > 0 {
 		p.logf("snapshot %s is removed", p.kept[0])
-		p.from.must(p.consistent().Bookmark(p.t.Context(), disk, client.BookmarkRequest{Name: p.kept[0], Remove: true}))
+		p.from.must(p.consistent().Snapshot(p.t.Context(), disk, client.SnapshotRequest{Name: p.kept[0], Remove: true}))
 		p.kept = p.kept[1:]
 	}
 }
@@ -226,7 +226,7 @@ func (p *play) rollBack() {
 		content += stamps(make([]byte, 2*slots-len(content))) + now[2*slots:]
 	}
 	p.change(content, func() {
-		p.from.must(p.consistent().Rollback(p.t.Context(), disk, client.RollbackRequest{To: name, Force: true}))
+		p.from.must(p.consistent().Rollback(p.t.Context(), disk, client.RollbackRequest{To: name, IgnoreSpace: true, Disconnect: true}))
 	})
 }
 
@@ -465,5 +465,5 @@ func (p *play) wayBack(last stamps) {
 	}
 	p.to.want(disk, kept, last)
 	p.taken[kept] = last
-	p.to.must(p.to.operator().Bookmark(p.t.Context(), disk, client.BookmarkRequest{Name: kept, Existing: true}))
+	p.to.must(p.to.operator().Snapshot(p.t.Context(), disk, client.SnapshotRequest{Name: kept, Existing: true}))
 }

@@ -37,19 +37,19 @@ func (w *world) findInArchive(name string) (*inventory.Entry, error) {
 	return c.Find(name)
 }
 
-func TestRestoredClusterTakesTheNamesOnlyWhenItGoesOnAlone(t *testing.T) {
+func TestRestoredCopyHasTheNameOnlyInItsOwnCluster(t *testing.T) {
 	rehearsed(t, func(w *world, a, b *site) {
 		if _, err := w.findInArchive("db"); !errors.Is(err, terms.ErrSeveral) {
 			w.t.Errorf("while both clusters run: got %v, want a refusal", err)
 		}
 		b.wantRestored("db", "", row(2))
 		a.killAll()
-		time.Sleep(time.Second) // virtual time, so that the write is later than the last heartbeat
+		time.Sleep(time.Hour) // virtual time
 		b.put("db", 3, 0)
 		b.awaitArchived("db")
 		for _, name := range []string{"db", "idle"} {
-			if e, err := w.findInArchive(name); err != nil || e.Volume != b.volume(name).UUID() {
-				w.t.Errorf("%s after the move: got %+v, %v", name, e, err)
+			if e, err := w.findInArchive(name); !errors.Is(err, terms.ErrSeveral) {
+				w.t.Errorf("%s after the move: got %+v, %v; want a refusal", name, e, err)
 			}
 		}
 	})

@@ -9,7 +9,7 @@ import (
 
 func TestBackupsOfASourceStayUntilItsStandbyIsActivated(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
-		q := client.RemoveBackupRequest{Volume: a.volume("db").UUID().String(), Cluster: a.Servers[0].Cluster()}
+		q := client.RemoveBackupRequest{Volume: a.volume("db").UUID().String(), Cluster: a.Servers[0].Cluster(), AcceptLoss: true}
 		_, err := b.operator().RemoveBackup(w.t.Context(), q)
 		wantRefusal(w.t, "backup remove of a living source", err, "still exists in another cluster")
 		a.faults(storeGone)

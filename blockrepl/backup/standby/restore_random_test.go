@@ -80,14 +80,16 @@ func (p *past) live(s *site, name string) {
 		case n < 35:
 			p.write(s, name)
 		case n < 65 || len(names) == 0:
-			q := client.BookmarkRequest{Name: fmt.Sprint("s", len(p.taken)), Hold: n%3 == 0}
+			q := client.SnapshotRequest{Name: fmt.Sprint("s", len(p.taken)), Hold: n%3 == 0}
 			if n%3 == 1 {
 				q.KeepSeconds = 86400
 			}
 			s.snapshot(name, q)
 			p.taken[q.Name] = p.now
 		case n < 70:
-			s.snapshot(name, client.BookmarkRequest{Name: names[p.rand.IntN(len(names))], Remove: true})
+			gone := names[p.rand.IntN(len(names))]
+			s.snapshot(name, client.SnapshotRequest{Name: gone, Existing: true})
+			s.snapshot(name, client.SnapshotRequest{Name: gone, Remove: true})
 		case n < 78:
 			p.slots += 3
 			s.must(s.operator().Resize(p.t.Context(), name, client.ResizeRequest{SizeBytes: int64(p.slots) * slotApart}))
@@ -102,7 +104,7 @@ func (p *past) live(s *site, name string) {
 }
 
 // restore runs a job at the second site, and crashes servers while the job writes.
-func (p *past) restore(name, source string, want map[string]client.Bookmark) {
+func (p *past) restore(name, source string, want map[string]client.Snapshot) {
 	b, ctx := p.b, p.t.Context()
 	job, err := b.operator().StartRestoreJob(ctx, client.RestoreJobRequest{Volume: name, SourceUUID: source, WithSnapshots: true})
 	b.must(job, err)
@@ -133,7 +135,7 @@ func (p *past) restore(name, source string, want map[string]client.Bookmark) {
 	p.check(name, want)
 }
 
-func (p *past) check(name string, want map[string]client.Bookmark) {
+func (p *past) check(name string, want map[string]client.Snapshot) {
 	b, v := p.b, p.b.volume(name)
 	b.want(name, "", p.now)
 	have := b.snapshots(name)
@@ -145,8 +147,8 @@ func (p *past) check(name string, want map[string]client.Bookmark) {
 			p.t.Fatalf("got the snapshot %+v, want %+v", got, s)
 		}
 		b.want(name, s.Name, p.taken[s.Name])
-		if found, _, err := v.PointInTime().FindMoment(p.t.Context(), s.Time.Add(time.Second).Format(time.RFC3339)); err != nil || found.Time.Before(s.Time) {
-			p.t.Fatalf("the time after %s gives %+v, %v", s.Name, found, err)
+		if found, _, err := v.PointInTime().FindMoment(p.t.Context(), s.Time.Format(time.RFC3339Nano)); err != nil || found.Time.Before(s.Time) {
+			p.t.Fatalf("the time of %s gives %+v, %v", s.Name, found, err)
 		}
 		p.seen["a restored snapshot"]++
 	}

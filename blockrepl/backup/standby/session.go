@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -88,7 +89,7 @@ func (x *session) readSource(ctx context.Context) (err error) {
 }
 
 // openSession returns a session with everything that the archive says about v's source now, bypassing the cache. The
-// caller holds f.lock, and closes the session.
+// caller holds f.lock unless it only reads, and closes the session.
 func (s *Service) openSession(ctx context.Context, v *volume.Volume, f *follower) (*session, error) {
 	f.takeRead() // drop the cached entry, because this session may leave work for the next round
 	x, err := s.newSession(v, f)
@@ -100,8 +101,7 @@ func (s *Service) openSession(ctx context.Context, v *volume.Volume, f *follower
 	}
 	_ = x.watch.beats.Poll(ctx, x.a.Store, x.a.Key, 0) // a failed poll only makes the source look silent for longer
 	x.news = x.watch.beats.Of(x.a.Volume)
-	x.news.Live = false // makes listen read the volume heartbeat too, where a server of 0.4.0 may have reported later writes
-	f.listen(ctx, x)
+	f.listen(x)
 	return x, nil
 }
 
@@ -179,7 +179,7 @@ func (x *session) storeDirtyInterval(ctx context.Context, known writers.DirtyInt
 	if slices.ContainsFunc(x.v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Seq == x.state.Seq }) {
 		return nil
 	}
-	err := fmt.Errorf("the snapshot %s, which must keep the last consistent state, cannot be taken; remove one from `blockrepl snapshot list %s`", b.Name, x.v.Name())
+	err := finding.Errorf("the snapshot %s, which must keep the last consistent state, cannot be taken; remove one from `%v`", b.Name, finding.Run("snapshot list", x.v.Name()))
 	return errors.Join(err, x.commit(ctx, writers.NoCommand, func(s *writers.Standby) { s.DirtyInterval = nil }))
 }
 

@@ -201,9 +201,7 @@ func (s *site) startAll() {
 }
 
 func (s *site) killAll() {
-	for i := range s.Servers {
-		s.Kill(i)
-	}
+	s.KillAll()
 }
 
 // reinstall starts all servers with new data directories.
@@ -214,9 +212,11 @@ func (s *site) reinstall() {
 }
 
 // operator returns a client of the last server that runs, which is seldom the acting one.
-func (s *site) operator() *client.Client {
+func (s *site) operator() *client.Client { return s.api().Client() }
+
+func (s *site) api() servertest.API {
 	list := s.running()
-	return s.Operator(slices.Index(s.Servers, list[len(list)-1]))
+	return servertest.APIOf(list[len(list)-1])
 }
 
 func (s *site) faults(f archivetest.Faults) { s.w.bucket.SetFaults(f, s.index) }
@@ -259,9 +259,9 @@ func (s *site) create(name string, size int64) {
 	s.must(s.operator().Create(s.w.t.Context(), name, client.CreateRequest{SizeBytes: size}))
 }
 
-func (s *site) snapshot(name string, q client.BookmarkRequest) {
+func (s *site) snapshot(name string, q client.SnapshotRequest) {
 	s.w.t.Helper()
-	s.must(s.operator().Bookmark(s.w.t.Context(), name, q))
+	s.must(s.operator().Snapshot(s.w.t.Context(), name, q))
 }
 
 // follow fails the test unless every volume is followed.
@@ -384,9 +384,9 @@ func (s *site) want(name, snapshot string, want stamps) {
 	}
 }
 
-func (s *site) snapshots(name string) map[string]client.Bookmark {
-	all := map[string]client.Bookmark{}
-	for _, b := range s.volume(name).PointInTime().AllSnapshots(s.w.t.Context()).Bookmarks {
+func (s *site) snapshots(name string) map[string]client.Snapshot {
+	all := map[string]client.Snapshot{}
+	for _, b := range s.volume(name).PointInTime().AllSnapshots(s.w.t.Context()).Snapshots {
 		all[b.Name] = b
 	}
 	return all

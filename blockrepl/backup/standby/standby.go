@@ -55,6 +55,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
@@ -189,7 +190,7 @@ func (s *Service) keyOf(o *backupmeta.Follow) (archive.Key, error) {
 func (s *Service) policyOf(state *writers.Standby) (*backupmeta.Follow, error) {
 	o, ok := backupmeta.FollowIn(s.server.Directory().Metadata(), state.Source.Archive)
 	if !ok {
-		return nil, fmt.Errorf("server %s does not know which archive to follow; repeat `blockrepl backup follow URL`", s.server.ID())
+		return nil, finding.Errorf("server %s does not know which archive to follow; repeat `%v`", s.server.ID(), finding.Run("backup follow", "URL"))
 	}
 	return &o, nil
 }

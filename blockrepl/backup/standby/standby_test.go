@@ -52,13 +52,13 @@ func TestStandbyFollowsSizeOptionsSnapshotsAndName(t *testing.T) {
 		a, b, ctx := w.a, w.b, w.t.Context()
 		a.create("db", 8<<20)
 		a.put("db", 1, 0)
-		a.snapshot("db", client.BookmarkRequest{Name: "early", Hold: true})
+		a.snapshot("db", client.SnapshotRequest{Name: "early", Hold: true})
 		a.put("db", 2, 0, 1)
 		a.awaitArchived("db")
 		b.follow(client.FollowRequest{})
 		b.awaitFollowed(a, "db")
 
-		a.snapshot("db", client.BookmarkRequest{Name: "late"})
+		a.snapshot("db", client.SnapshotRequest{Name: "late"})
 		a.must(a.operator().Resize(ctx, "db", client.ResizeRequest{SizeBytes: 12 << 20}))
 		a.put("db", 3, 20)
 		a.must(a.operator().Set(ctx, "db", client.SetRequest{Label: new("orders"), IOPS: new(int64(500)), HistorySeconds: new(int64(3600))}))
@@ -75,13 +75,13 @@ func TestStandbyFollowsSizeOptionsSnapshotsAndName(t *testing.T) {
 			w.t.Errorf("the copy of a snapshot has the time %v, want %v", got, want)
 		}
 
-		b.snapshot("db", client.BookmarkRequest{Name: "drill"})
+		b.snapshot("db", client.SnapshotRequest{Name: "drill"})
 		b.must(b.operator().Clone(ctx, "db", client.CloneRequest{To: "test", At: "drill"}, func(client.WorkStatus) {}))
 		b.put("test", 4, 0) // a clone is no standby
 		b.want("test", "", row(4, 2).with(20, 3))
 
-		a.snapshot("db", client.BookmarkRequest{Name: "late", Remove: true})
-		a.snapshot("db", client.BookmarkRequest{Name: "early", Existing: true})
+		a.snapshot("db", client.SnapshotRequest{Name: "late", Remove: true})
+		a.snapshot("db", client.SnapshotRequest{Name: "early", Existing: true})
 		a.must(a.operator().Rename(ctx, "db", client.RenameRequest{To: "orders"}))
 		w.await("the removal, the release and the name", func() bool {
 			return b.leader("orders") != nil && b.snapshots("orders")["late"].Name == "" && !b.snapshots("orders")["early"].Held
@@ -100,7 +100,7 @@ func TestStandbyFollowsSizeOptionsSnapshotsAndName(t *testing.T) {
 func TestOnlyTheFollowerChangesAStandby(t *testing.T) {
 	followed(t, 2, func(w *world, a, b *site) {
 		t, ctx, v := w.t, w.t.Context(), b.volume("db")
-		a.snapshot("db", client.BookmarkRequest{Name: "theirs"})
+		a.snapshot("db", client.SnapshotRequest{Name: "theirs"})
 		b.awaitFollowed(a, "db")
 		for _, srv := range b.Servers {
 			conn, err := srv.Volume("db").Connect(ctx, volume.ClientInfo{Addr: "test", Identity: writers.FollowerIdentity, Takeover: true})
@@ -117,7 +117,7 @@ func TestOnlyTheFollowerChangesAStandby(t *testing.T) {
 		wantRefusal(t, "resize", err, "is a standby")
 		_, err = b.operator().Rollback(ctx, "db", client.RollbackRequest{To: "theirs"})
 		wantRefusal(t, "rollback", err, "is a standby")
-		_, err = b.operator().Bookmark(ctx, "db", client.BookmarkRequest{Name: "theirs", Existing: true, Hold: true})
+		_, err = b.operator().Snapshot(ctx, "db", client.SnapshotRequest{Name: "theirs", Existing: true, Hold: true})
 		wantRefusal(t, "hold", err, "follows its source's")
 	})
 }
@@ -149,9 +149,9 @@ func TestActivationInADirtyIntervalReturnsToTheLastConsistentState(t *testing.T)
 	followed(t, 3, func(w *world, a, b *site) {
 		before := b.status("db").Standby.Number
 		stall(w, a, b)
-		_, err := b.operator().Bookmark(w.t.Context(), "db", client.BookmarkRequest{Name: "mixed"})
+		_, err := b.operator().Snapshot(w.t.Context(), "db", client.SnapshotRequest{Name: "mixed"})
 		wantRefusal(w.t, "a snapshot", err, "between two states")
-		_, err = b.operator().Bookmark(w.t.Context(), "db", client.BookmarkRequest{Name: writers.ConsistentSnapshot, Remove: true})
+		_, err = b.operator().Snapshot(w.t.Context(), "db", client.SnapshotRequest{Name: writers.ConsistentSnapshot, Remove: true})
 		wantRefusal(w.t, "the removal of the last whole state", err, "is a standby")
 		b.want("db", "-0s", row(1))
 
@@ -181,7 +181,7 @@ func TestDirtyIntervalOffersNoMoment(t *testing.T) {
 
 func TestStandbyWaitsOutARollbackOfItsSource(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
-		a.snapshot("db", client.BookmarkRequest{Name: "good"})
+		a.snapshot("db", client.SnapshotRequest{Name: "good"})
 		a.put("db", 2, 0, 8)
 		v, hold := a.volume("db"), make(chan struct{})
 		defer close(hold)
@@ -205,7 +205,7 @@ func TestStandbyWaitsOutARollbackOfItsSource(t *testing.T) {
 
 func TestStandbyKeepsWritesThatTheStoreHasLost(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
-		a.snapshot("db", client.BookmarkRequest{Name: "old"})
+		a.snapshot("db", client.SnapshotRequest{Name: "old"})
 		a.awaitArchived("db")
 		var old []string
 		w.bucket.Lose("/records/", func(all []string) []string { old = all; return nil })
@@ -228,12 +228,12 @@ func TestStandbyKeepsWritesThatTheStoreHasLost(t *testing.T) {
 func TestIdleSourceAndDeadArchiveLookDifferent(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
 		time.Sleep(10 * time.Minute)
-		if st := b.status("db").Standby; st.Late || st.LagSeconds != 0 || st.SilentSeconds > 2*archive.VolumeHeartbeatEvery.Seconds() {
+		if st := b.status("db").Standby; st.Late || st.LagSeconds != 0 || st.SilentSeconds > 2*archive.HeartbeatEvery.Seconds() {
 			w.t.Errorf("an idle source: %+v", st)
 		}
 		a.put("db", 2, 0)
 		for range 30 {
-			if st := b.status("db").Standby; st.LagSeconds > 2*archive.VolumeHeartbeatEvery.Seconds() {
+			if st := b.status("db").Standby; st.LagSeconds > 2*archive.HeartbeatEvery.Seconds() {
 				w.t.Fatalf("one write after a long rest: %+v", st)
 			}
 			time.Sleep(time.Second)
@@ -510,7 +510,7 @@ func TestStandbyWithMoreCopiesThanItsSourceOutlivesAServer(t *testing.T) {
 func TestActivationNamesWhatTheStandbyLacks(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
 		t, ctx := w.t, w.t.Context()
-		a.snapshot("db", client.BookmarkRequest{Name: "monday"})
+		a.snapshot("db", client.SnapshotRequest{Name: "monday"})
 		b.awaitFollowed(a, "db")
 		time.Sleep(time.Minute) // for the description
 		a.must(a.operator().Set(ctx, "db", client.SetRequest{Backup: new(false)}))

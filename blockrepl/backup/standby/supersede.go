@@ -38,7 +38,7 @@ type successors struct {
 
 const (
 	// successorsEvery is the interval at which the archive is listed for activated standbys while none is announced.
-	// The listing is needed because release 0.4.0 does not announce its activations.
+	// The listing is needed because an announcement may fail.
 	successorsEvery = 30 * time.Second
 	// successorsLag is how long after an announced activation every run of the job lists the archive, because the
 	// store's listing may lag.
@@ -54,8 +54,7 @@ func (found *successors) update(ctx context.Context, s *Service, p place) {
 		found.activation = activation
 		found.changed = now
 	}
-	if err == nil && now.Sub(found.changed) >= successorsLag && now.Sub(found.listed) < successorsEvery-discoverEvery/2 &&
-		!s.server.Uploader().ServesOldStandbys() {
+	if err == nil && now.Sub(found.changed) >= successorsLag && now.Sub(found.listed) < successorsEvery-discoverEvery/2 {
 		return
 	}
 	found.listed = time.Time{}

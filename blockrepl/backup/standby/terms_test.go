@@ -33,7 +33,7 @@ func TestRestoreReadsTheSiteThatWasInForce(t *testing.T) {
 			work(to)
 			from.awaitState("db", client.StandbySuperseded)
 		}
-		time.Sleep(2 * archive.VolumeHeartbeatEvery) // in which the superseded site gives a sign of life
+		time.Sleep(2 * archive.HeartbeatEvery) // in which the superseded site gives a sign of life
 		for i, m := range moments {
 			plan, err := b.operator().PlanRestore(w.t.Context(), "old", client.FromArchiveRequest{Volume: "db", To: m.at})
 			if err != nil || plan.SourceUUID != m.volume || i > 0 && !strings.Contains(strings.Join(plan.Remarks, ""), moments[i-1].volume[:8]) {

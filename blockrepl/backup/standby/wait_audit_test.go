@@ -135,7 +135,7 @@ func TestBackupWaitGoesByASlaveIfTheMasterCannotList(t *testing.T) {
 
 func TestBackupWaitNoticesLostRecordsAndASnapshotsLostBase(t *testing.T) {
 	withBackup(t, 2, func(a *site, _ *chunkListings) {
-		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+		a.snapshot(disk, client.SnapshotRequest{Name: "s"})
 		a.put(disk, 3, 0)
 		time.Sleep(2 * time.Minute) // virtual time, for the record that detaches the client
 		a.backupWait(disk)
@@ -150,7 +150,7 @@ func TestBackupWaitNoticesLostRecordsAndASnapshotsLostBase(t *testing.T) {
 
 func TestBackupWaitAuditsTheOriginOnceForAllClones(t *testing.T) {
 	withBackup(t, 1, func(a *site, listings *chunkListings) {
-		a.snapshot(disk, client.BookmarkRequest{Name: "s"})
+		a.snapshot(disk, client.SnapshotRequest{Name: "s"})
 		a.backupWait(disk)
 		clones := []string{"c1", "c2", "c3"}
 		for _, name := range clones {

@@ -30,7 +30,7 @@ const (
 	// lists the archive itself.
 	stalledAfter = 30 * time.Second
 	// The entry of a source without heartbeats is read again after 1/silentShare of the time that it has been silent,
-	// and at least every silentMax, because a server of 0.4.0 may have become its master.
+	// and at least every silentMax, because a server whose heartbeats are refused may have become its master.
 	silentShare = 4
 	silentMax   = time.Hour
 )
@@ -105,7 +105,7 @@ func (r *lastRead) holds(o outlook) bool {
 		return age < inventory.EntryKept && o.now.Sub(r.advanced) < stalledAfter
 	case o.news.Suspended:
 		return age < stalledAfter
-	// No heartbeat names the source, so its servers run release 0.4.0.
+	// No heartbeat names the source, as when the store refuses those of its servers.
 	case o.news.Seen.IsZero() && r.source.Removed.IsZero() && !r.source.LeftOut():
 		return false
 	}
@@ -146,7 +146,7 @@ func (s *Service) openRound(ctx context.Context, v *volume.Volume, f *follower) 
 		}
 		x.read = lastRead{watch: x.watch, source: x.source, news: x.news, time: x.opened, doubted: inventory.Doubts(x.news, x.source, last.news), advanced: x.opened}
 	}
-	f.listen(ctx, x)
+	f.listen(x)
 	return x, nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -35,12 +34,8 @@ type Options struct {
 	Keep  retention.Keep
 	Lock  objstore.Retention // the object lock to keep on the backups; Store must come from objstore.WithRetention with it
 	Audit time.Duration      // interval between checks that the newest state is restorable; by default see auditEvery
-	// OldStandbys says whether standby volumes on servers of release 0.4.0 follow the archive. If it is nil, the server
-	// guesses; see volume_heartbeats.go.
-	OldStandbys *bool
-	// CopyClones gives every clone backups of its own, even if it could share its origin's. If it is nil, that is so
-	// only in an archive that release 0.5.0 has used; see clones.go.
-	CopyClones *bool
+	// CopyClones gives every clone backups of its own, even if it could share its origin's.
+	CopyClones bool
 }
 
 // Defaults of Options.
@@ -54,9 +49,6 @@ const (
 	tickEvery = time.Second
 	// roundRetry bounds the backoff after a failed round.
 	roundRetry = time.Minute
-	// senderWait, plus twice Options.Every, is how long a server lets the archive lag before it takes over the
-	// sending. It waits that long for each server that is ranked before it.
-	senderWait = 10 * time.Second
 	// sendersMax bounds the volumes that send or run a routine audit concurrently, and with them the memory used.
 	sendersMax = 2
 	// listingLag is how long a new object may be missing from the store's listings.
@@ -69,7 +61,7 @@ const (
 )
 
 // Archiver backs up one volume to the archive. The job that runs its rounds owns all fields that are neither atomic nor
-// guarded by mu, except describing, volumeHeartbeatState, heartbeatState and retaining.
+// guarded by mu, except role, describing, heartbeatState and retaining.
 type Archiver struct {
 	v    Volume
 	host Host
@@ -82,21 +74,16 @@ type Archiver struct {
 	wanted       atomic.Uint64 // the record up to which the volume wanted to trim its journal, but could not yet; 0 if none
 	used         atomic.Bool   // the volume has been written to
 
-	shared               atomic.Bool                         // the volume's option "shared", once describeStep has read it
-	stored               atomic.Pointer[archive.Description] // the archive's description of the volume, as last read or written; nil if unknown or missing
-	volumeHeartbeatSeq   atomic.Uint64                       // the record number in the volume heartbeat that was last read or written
-	rereadDescription    atomic.Bool                         // the store lists another description than the one last read, so it must be read again
-	describing           describing
-	volumeHeartbeatState volumeHeartbeatState
-	heartbeatState       heartbeatState
-	retaining            retaining
-	proving              proofWork
+	shared            atomic.Bool                         // the volume's option "shared", once describeStep has read it
+	stored            atomic.Pointer[archive.Description] // the archive's description of the volume, as last read or written; nil if unknown or missing
+	rereadDescription atomic.Bool                         // the store lists another description than the one last read, so it must be read again
+	role              role
+	describing        describing
+	heartbeatState    heartbeatState
+	retaining         retaining
+	proving           proofWork
 
-	rank          int        // this server's place in the order of senders, as of this round; 0 is first
-	refreshed     time.Time  // when this server last read where the archive ends; zero unless it has sent all records since
-	sendersBase   record.Pos // the base that the sending server last reported in Progress.Base
-	askedSender   time.Time  // when this server last asked the sending server for its Progress
-	contradicted  record.Pos // the end of the archive for which contradictForgotten has committed a record
+	refreshed     time.Time // when this server last read where the archive ends; zero unless it has sent all records since
 	auditWanted   atomic.Bool
 	hasDemandSlot bool // this round holds one of Service.demandSlots
 
@@ -140,12 +127,12 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	o.Every = cmp.Or(o.Every, DefaultEvery)
 	o.Bases = cmp.Or(o.Bases, DefaultBases)
 	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]restore.Cover{}}
-	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastBreak: a.lastBreak, Activation: a.activation,
-		Veto: host.Service.Twin, Doubt: a.doubtOriginal}
+	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastBreak: a.lastBreak, Activation: a.activation}
 	a.up.OnSegment = func(segment archive.LogSegment, bytes int64) {
 		host.Service.toCount.add(v.UUID(), newSegments, sentSegment{segment, bytes})
 	}
 	a.noBaseSince = time.Now()
+	a.base.trusted = a.noBaseSince
 	a.keepsRecords.Store(true) // keep records for the archive until the first round decides
 	a.keep.Store(host.KeepBytes)
 	a.writtenAtLastRound.Store(-archive.SegmentBytes)
@@ -153,6 +140,7 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 		Retry: backoff.Between(max(2*o.Every, tickEvery), roundRetry)}, a.step)
 	every := min(max(o.Every, tickEvery), describeEvery)
 	a.describer = a.jobs.Add(jobs.Kind{Name: "describe in the archive", Routine: true, Every: every, Retry: backoff.Between(every, describeRetry)}, a.describeStep)
+	a.role.job = a.jobs.Add(jobs.Kind{Name: "follow the sender of backups", Routine: true, Every: every, Retry: backoff.Between(every, describeRetry)}, a.roleStep)
 	a.addRetentionJob()
 	a.proving.job = a.jobs.Add(ProofJob("prove backup"), nil)
 	return a
@@ -234,17 +222,16 @@ func (a *Archiver) step(ctx context.Context) error {
 	}
 	a.writtenAtLastRound.Store(state.WrittenBytes)
 	err := a.round(ctx, time.Now())
+	if a.isSender() && !a.role.tookOver.Load() && (err == nil || !a.audited.time.IsZero()) {
+		a.role.heard.Store(nil) // this server's own view is current
+	}
 	a.host.Service.offerSlots()
 	a.announceChange()
 	if ctx.Err() != nil {
 		return nil
 	}
-	if errors.Is(err, ErrBooted) {
-		a.job.WakeIn(archive.HeartbeatGap)
-		a.demands.noteRound(false, err)
-		return nil
-	}
 	if err != nil {
+		a.spreadNews()
 		a.v.Warn("the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
 	}
 	a.publish(err)
@@ -252,46 +239,14 @@ func (a *Archiver) step(ctx context.Context) error {
 	return err
 }
 
-// senderRank returns this server's place in the order of senders, or false if it must not send. A slave
-// whose image differs from the master's ranks after the other slaves, and the master ranks last.
-func senderRank(status *replica.Status, differs bool) (rank int, ok bool) {
-	switch status.State {
-	case health.Healthy, health.Degraded, health.Suspended:
-	default:
-		return 0, false
-	}
-	master := status.Config.Master()
-	last := func(id record.ServerID) int {
-		if id == master {
-			return 1
-		}
-		return 0
-	}
-	var ids []record.ServerID
-	for _, m := range status.Config.InSync {
-		ids = append(ids, m.ID)
-	}
-	slices.SortFunc(ids, func(a, b record.ServerID) int { return cmp.Or(cmp.Compare(last(a), last(b)), a.Compare(b)) })
-	rank = slices.Index(ids, status.Self)
-	ok = rank >= 0 && status.Resync == nil && !status.Blank
-	switch {
-	case len(ids) > 1 && status.Self == master:
-		rank = len(ids)
-	case differs:
-		rank = len(ids) - 1
-	}
-	return rank, ok
-}
-
-// round uploads the volume's new records and tends its bases and snapshots, if this server is the sender. On the other
-// in-sync servers it watches the archive, so that they can take over.
+// round uploads the volume's new records and tends its bases and snapshots, if this server is the sender. A former sender
+// first finishes the base that it has begun.
 func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	status, err := a.v.StatusSoon(ctx)
 	if err != nil {
 		return err
 	}
-	rank, ok := senderRank(&status, a.v.Suspect())
-	ok = ok && a.leftOut() == ""
+	ok := maySend(&status) && a.leftOut() == ""
 	used, _ := a.isUsed(ctx)                      // ask before calling Restoring, or the control record of a restore that begins in between would count as a use
 	if end, _ := a.up.End(); ok && end.Seq == 0 { // an empty archive waits until a restore has finished, and then begins with a base
 		ok = !a.v.Restoring(ctx)
@@ -303,18 +258,24 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		a.resetLag()
 		a.dropBase(ctx)
 		a.dropSnapshot()
-		a.setSending(false)
 		return nil
 	}
+	if !a.isSender() && a.base.copy == nil && a.snapshots.copying == nil {
+		a.standBy()
+		return nil
+	}
+	if a.role.tookOver.Swap(false) {
+		a.refreshed, a.audited.time, a.snapshots.checked = time.Time{}, time.Time{}, time.Time{}
+		a.auditWanted.Store(true) // which also has a clone check its origin's backup
+		a.base.trusted = now
+	}
 	if !used || a.v.State().Loading { // wait for an init or a restore to finish
-		a.setSending(false)
 		return nil
 	}
 	a.up.Archive = a.archive()
-	if err := a.host.Service.CheckBoot(ctx, a.from); err != nil {
-		return err
-	}
-	a.rank = rank
+	a.up.Masterless = status.State == health.Suspended
+	a.up.Overruled = status.Config.Overruled
+	a.role.forgotten.Store(nil)
 	a.decidePause(now)
 	a.beginDemandedAudit()
 	defer a.releaseDemandSlot()
@@ -322,102 +283,80 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		return cmp.Or(err, a.auditShared(ctx))
 	}
 	defer a.endDemandedAudit()
-	if err := a.sendAll(ctx, now, firstSender(&status)); err != nil {
+	if err := a.sendAll(ctx, now); err != nil {
 		a.refreshed = time.Time{}
 		if errors.Is(err, errArchiveAhead) {
-			return cmp.Or(a.contradictForgotten(ctx, &status), err)
+			a.noteForgotten(&status)
 		}
 		return err
 	}
 	if end, _ := a.up.End(); !a.isPaused() || end.Seq >= (records{a}).Committed() { // a proof needs the newest records in the archive
-		a.tendProof(ctx, now)
+		a.tendProof(now)
 	}
-	return cmp.Or(a.tendSnapshots(ctx, now, rank), a.tendHolds(ctx, now))
+	return cmp.Or(a.tendSnapshots(ctx, now), a.tendHolds(ctx, now))
 }
 
-// sendAll audits the archive. If this server is the sender, it also uploads the records, and starts or finishes a base
-// (full backup).
-func (a *Archiver) sendAll(ctx context.Context, now time.Time, sender record.ServerID) error {
+// standBy is the round of a server that does not send.
+func (a *Archiver) standBy() {
+	a.pause.Store(nil)
+	if heard := a.role.heard.Load(); heard != nil && heard.Paused { // so that the journal keeps no records for the archive
+		a.pause.Store(&heard.Status.Failure)
+	}
+	a.base.failed, a.snapshots.failed = nil, nil
+	a.role.job.Wake() // the round may have begun early, because the journal fills
+}
+
+// sendAll uploads the records, audits the archive, and starts or finishes a base (full backup).
+func (a *Archiver) sendAll(ctx context.Context, now time.Time) error {
 	if wanted := a.auditWanted.Swap(false); wanted {
 		a.audited.time = time.Time{}
 	}
 	if a.isPaused() {
 		return a.tendPaused(ctx, now)
 	}
-	refreshed := false
-	if a.needsStore(ctx, now, sender) {
-		refreshed = !a.knowsEnd(now)
-		if refreshed {
-			a.refreshed = time.Time{}
-			if err := a.up.Refresh(ctx); err != nil {
-				return err
-			}
-		}
-		if a.awaitsDescription() {
-			if a.describer.State().Failures == 0 {
-				a.describer.Wake()
-			}
-			return nil
-		}
-		sends, err := a.sendAndAudit(ctx, now)
-		if err != nil || !sends {
+	if !a.needsStore(now) {
+		return a.advanceBase(ctx, now, false)
+	}
+	refreshed := !a.knowsEnd(now)
+	if refreshed {
+		a.refreshed = time.Time{}
+		if err := a.up.Refresh(ctx); err != nil {
 			return err
 		}
-		if refreshed {
-			a.refreshed = now
+	}
+	if a.awaitsDescription() {
+		if a.describer.State().Failures == 0 {
+			a.describer.Wake()
 		}
-	} else if a.rank > 0 && !a.isBaseLate(now) {
 		return nil
+	}
+	if err := a.sendAndAudit(ctx, now); err != nil {
+		return err
+	}
+	if refreshed {
+		a.refreshed = now
 	}
 	return a.advanceBase(ctx, now, refreshed)
 }
 
-// isSender reports whether this server should upload the records now. It should if it ranks first, if the archive has
-// lagged longer than the servers ranked before it are allowed, if it is making a base, or if it has a proof to store.
-func (a *Archiver) isSender(now time.Time) bool {
-	return a.lag(now) >= time.Duration(a.rank)*(senderWait+2*a.o.Every) || a.base.copy != nil || a.proving.unsaved.Load()
-}
-
-// isBaseLate reports whether this server should make the base (full backup), because the servers ranked before it have
-// not made one in time. Those servers may still be sending records.
-func (a *Archiver) isBaseLate(now time.Time) bool {
-	return (a.baselessFor(now) >= time.Duration(a.rank)*baseRetry || a.isMendingDue()) && a.baseDue(now)
-}
-
-// needsStore reports whether this round must contact the archive's store, because there are records to send or an audit
+// needsStore reports whether this round must contact the archive's store, because there is something to store or an audit
 // is due. It also returns true if only the store can tell.
-func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.ServerID) bool {
+func (a *Archiver) needsStore(now time.Time) bool {
 	end, seen := a.up.End()
-	if !seen || !a.up.Agrees() || !a.up.IsCurrent() || a.base.copy != nil || a.proving.unsaved.Load() {
-		return true
-	}
-	behind := end.Seq != records{a}.Committed()
-	_, hasBase := a.usableBase()
-	mustAsk := behind || !hasBase || a.baseDue(now) || now.Sub(a.askedSender) >= askSenderEvery
-	if a.rank > 0 && mustAsk && a.followSender(ctx, now, sender) && !a.isSender(now) {
-		a.setSending(false)
-		a.refreshed = time.Time{}
-		behind = false
-	}
-	return behind || a.auditDue(now)
+	knows := seen && a.up.Agrees() && a.up.IsCurrent() && !a.up.SuspectsFork()
+	return !knows || end.Seq != records{a}.Committed() || a.base.copy != nil || a.proving.unsaved.Load() || a.auditDue(now)
 }
 
 // knowsEnd reports whether this server may trust its own memory of where the archive ends, and so skip
 // Uploader.Refresh, which costs more than uploading the records. If another server has sent meanwhile, some records are
 // stored twice.
 func (a *Archiver) knowsEnd(now time.Time) bool {
-	return a.rank == 0 && a.up.Agrees() && a.o.Store.MayKeepVersions() && now.Sub(a.refreshed) < refreshEvery && a.base.copy == nil && !a.auditDue(now)
+	return a.up.Agrees() && a.o.Store.MayKeepVersions() && now.Sub(a.refreshed) < refreshEvery && a.base.copy == nil && !a.auditDue(now)
 }
 
-// sendAndAudit uploads the records if that is this server's task, and audits the archive if an audit is due. sent
-// reports whether this server acted as the sender, and so may make a base.
-func (a *Archiver) sendAndAudit(ctx context.Context, now time.Time) (sent bool, err error) {
-	sends := a.isSender(now)
-	a.setSending(sends)
-	if !sends && !a.isBaseLate(now) {
-		return false, a.audit(ctx, now)
-	}
-	return true, cmp.Or(a.send(ctx, now), a.audit(ctx, now))
+// sendAndAudit uploads the records, and audits the archive if an audit is due, even if the upload has failed.
+func (a *Archiver) sendAndAudit(ctx context.Context, now time.Time) error {
+	return cmp.Or(a.send(ctx, now), a.audit(ctx, now))
 }
 
 // advanceBase calls makeBase if a base (full backup) is in progress, or if one is due and this volume gets the server's
@@ -426,7 +365,11 @@ func (a *Archiver) advanceBase(ctx context.Context, now time.Time, refreshed boo
 	if a.base.copy != nil {
 		return a.makeBase(ctx, now)
 	}
-	if !a.baseDue(now) || !a.host.Service.baseSlots.take(a.job, a.team(), a.host.Service.baseSlotsMax()) {
+	if !a.v.Suspect() {
+		a.base.trusted = now
+	}
+	leftToOthers := now.Sub(a.base.trusted) < 2*a.senderPatience() && a.v.Suspect() // the master is about to name another sender
+	if leftToOthers || !a.baseDue(now) || !a.host.Service.baseSlots.take(a.job, a.team(), a.host.Service.baseSlotsMax()) {
 		return nil
 	}
 	defer a.host.Service.baseSlots.release()
@@ -434,7 +377,7 @@ func (a *Archiver) advanceBase(ctx context.Context, now time.Time, refreshed boo
 		if err := a.up.Refresh(ctx); err != nil {
 			return err
 		}
-		if sent, err := a.sendAndAudit(ctx, now); err != nil || !sent {
+		if err := a.sendAndAudit(ctx, now); err != nil {
 			return err
 		}
 	}
@@ -458,9 +401,6 @@ func (a *Archiver) isUsed(ctx context.Context) (bool, error) {
 
 // send uploads all committed records.
 func (a *Archiver) send(ctx context.Context, now time.Time) error {
-	if err := a.host.Service.Twin(); err != nil && !a.up.Agrees() { // leave the twin's manifest as it is
-		return err
-	}
 	release, err := a.host.Service.acquire(ctx, a.team())
 	if err != nil {
 		return err
@@ -482,18 +422,12 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 	}
 	a.lag(now)
 	if err == nil && !a.up.Agrees() {
-		return cmp.Or(a.host.Service.Twin(), errArchiveAhead)
+		return errArchiveAhead
 	}
 	return err
 }
 
-var errArchiveAhead = errors.New("the archive has later records than this server; if the cluster was put back in time and this lasts for more than 15 minutes, restart the volume's master")
-
-func (a *Archiver) setSending(sends bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.status.Sends = sends
-}
+var errArchiveAhead = errors.New("the archive has later records than this server; if the cluster was put back in time and this lasts for more than five minutes, restart the volume's master")
 
 // publish records a round's result for the status.
 func (a *Archiver) publish(err error) {

@@ -67,8 +67,8 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 		}
 		store.Away.Store(false)
 		st := c.AwaitArchive(1)
-		if !st.Sends || st.Gaps != 0 {
-			t.Errorf("b, the first slave: %+v, want that it sends, without a gap", st)
+		if st.Gaps != 0 {
+			t.Errorf("after the outage: %+v, want no gap", st)
 		}
 		c.Kill(1)
 		if err := c.Forget(0, "b", false); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the archiver's rounds, on the sender and on the other in-sync servers alike. Does: checks that the store
+// Comes from: the sender's rounds. Does: checks that the store
 // still lists every object needed to restore the newest state; this check is an audit. Goes to: the status, and the
 // schedule of bases (full backups).
 
@@ -46,9 +46,8 @@ type suspectBase struct {
 
 func (a *Archiver) auditDue(now time.Time) bool { return now.Sub(a.audited.time) >= a.auditEvery(now) }
 
-// auditEvery returns the current interval between audits. An audit lists all of a volume's objects, so only the sender
-// audits every hour, and only while the volume is written to. The other servers audit daily, and when the sender's base
-// changes.
+// auditEvery returns the current interval between audits. An audit lists all of a volume's objects, so it runs
+// every hour only while the volume is written to.
 func (a *Archiver) auditEvery(now time.Time) time.Duration {
 	_, usable := a.usableBase()
 	end, _ := a.up.End()
@@ -58,7 +57,7 @@ func (a *Archiver) auditEvery(now time.Time) time.Duration {
 		return min(a.baselessFor(now)/baselessShare, baselessAuditMax, every)
 	case a.audited.suspect != nil:
 		return 0
-	case a.o.Audit == 0 && every == busyAudit && (a.rank > 0 || end.Pos == a.audited.end):
+	case a.o.Audit == 0 && every == busyAudit && end.Pos == a.audited.end:
 		return idleAudit
 	}
 	return every
@@ -101,7 +100,7 @@ func (a *Archiver) audit(ctx context.Context, now time.Time) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.usable = usable
-	if a.rank == 0 && a.status.Bases != len(bases) { // another host has pruned, or a restart may have lost a request
+	if a.status.Bases != len(bases) { // another host has pruned, or a restart may have lost a request
 		a.host.Service.Recount(a.v.UUID())
 	}
 	a.status.Bases = len(bases)

@@ -6,9 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
 // Comes from: each round of the sending server. Does: makes a base (full backup) in the background when one is due.
@@ -19,6 +17,7 @@ type baseWork struct {
 	notBefore time.Time        // no base starts before this time, which ends the backoff
 	made      archive.BaseName // the last base that this server made
 	madeAt    time.Time
+	trusted   time.Time // when a round last found the image free of suspicion, or this server became the sender
 	copy      *archive.Copy
 	copied    chan error         // delivers the copy's result; capacity 1; nil after the result is received
 	cancel    context.CancelFunc // stops the copy
@@ -91,11 +90,7 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 	if base == nil {
 		return a.endBase(now, err)
 	}
-	refused := errors.Is(err, objstore.ErrUndeletable)
 	err = a.notePruning(deleted, err)
-	if refused {
-		deleted = 0
-	}
 	b.made = base.BaseName
 	b.madeAt = now
 	a.host.Logger.Info("the archive has a new base", "seq", uint64(base.At.Seq), "bytes", base.Bytes(), "deleted_objects", deleted)
@@ -156,14 +151,7 @@ func (a *Archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSour
 	}
 	work := a.v.BeginWork("archive", src.Size())
 	defer work.End()
-	return c.Run(ctx, src, archive.CopyOptions{Progress: work.Reach, Version1: a.hasOldReader(), Mending: a.proving.mending.Load()}, src.upto)
-}
-
-// hasOldReader reports whether release 0.4.0 may have to read new bases, which must then use the old format. That is so
-// if a member runs 0.4.0, because it audits the archive too and may take over the sending, or if the operator has said
-// that standbys of 0.4.0 follow the archive.
-func (a *Archiver) hasOldReader() bool {
-	return !a.v.MembersCan(wire.CanReadLayers) || a.o.OldStandbys != nil && *a.o.OldStandbys
+	return c.Run(ctx, src, archive.CopyOptions{Progress: work.Reach, Mending: a.proving.mending.Load()}, src.upto)
 }
 
 // endBase cleans up after an attempt to make a base (full backup), and schedules a retry if the attempt failed.

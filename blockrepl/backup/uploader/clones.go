@@ -61,7 +61,7 @@ type sharing struct {
 func (a *Archiver) clonedFrom() (terms.Event, bool) {
 	entry, _ := a.host.Service.metadata().Volume(a.v.UUID())
 	i := slices.IndexFunc(entry.Terms, func(e terms.Event) bool { return e.Cause == terms.Cloned })
-	if i < 0 || a.o.CopyClones != nil && *a.o.CopyClones || a.hasOldReader() || a.origin() != nil {
+	if i < 0 || a.o.CopyClones || a.origin() != nil {
 		return terms.Event{}, false
 	}
 	return entry.Terms[i], true
@@ -203,7 +203,6 @@ func (a *Archiver) tendSharing(ctx context.Context, now time.Time) (shares bool,
 	if a.hasEndedSharing() {
 		return false, nil
 	}
-	a.setSending(a.rank == 0)
 	return true, err
 }
 
@@ -251,7 +250,6 @@ func (a *Archiver) reportSharing(st *client.ArchiveStatus) {
 	}
 	st.SharesOrigin = true
 	st.Number = uint64(min(same.Last, applied))
-	st.LagRecords -= min(st.LagRecords, st.Number)
 	st.Oldest = same.Since
 	st.Newest = same.Until
 	a.sharing.mu.Lock()
@@ -265,7 +263,7 @@ func (a *Archiver) checkSharing(ctx context.Context, cloned terms.Event, now tim
 	if err := a.up.Refresh(ctx); err != nil {
 		return true, err
 	}
-	if end, _ := a.up.End(); end.Seq > 0 { // the clone has records in the archive, as from a member of release 0.5.0
+	if end, _ := a.up.End(); end.Seq > 0 { // the clone has records in the archive, as from a member that has copy_clones set
 		return false, nil
 	}
 	patient := now.Sub(s.began) < originWait+3*a.o.Every
@@ -316,14 +314,6 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 	if err != nil {
 		return false, err
 	}
-	if a.o.CopyClones == nil { // a standby of release 0.5.0 cannot follow a clone that shares
-		if old, err := a.up.Archive.UsedByOldRelease(ctx); err != nil || old {
-			return false, err
-		}
-	}
-	if a.hasOldRetainer(ctx) {
-		return false, nil
-	}
 	// The origin's copy of the state is due to go, so the clone's own base is no second copy for long.
 	if delays, err := retention.DelaysPruning(ctx, plan, a.o.Keep, a.host.Wall()); err != nil || delays {
 		return false, err
@@ -336,10 +326,8 @@ func (a *Archiver) confirmShared(ctx context.Context, cloned terms.Event) (ok bo
 			return false, err
 		}
 	}
-	if known == nil || a.rank == 0 {
-		if ok, err := a.proveShared(ctx, plan, same, known == nil, cloned.Time); !ok {
-			return false, err
-		}
+	if ok, err := a.proveShared(ctx, plan, same, known == nil, cloned.Time); !ok {
+		return false, err
 	}
 	a.retainShared(same.Origin, plan)
 	s := &a.sharing

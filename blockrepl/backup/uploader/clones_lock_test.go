@@ -30,7 +30,7 @@ func lockedOptions() (*archivetest.Bucket, uploader.Options) {
 
 // leaveMonday removes the snapshot of cloneTwin, and gives vol0 later bases, so that only the clone needs the state.
 func leaveMonday(c *servertest.Cluster) {
-	c.Must(c.Operator(0).Bookmark(c.T.Context(), "vol0", client.BookmarkRequest{Name: "monday", Remove: true}))
+	c.Must(c.Operator(0).Snapshot(c.T.Context(), "vol0", client.SnapshotRequest{Name: "monday", Remove: true}))
 	conn := c.Connect(0, "db")
 	defer conn.Close()
 	for range 3 {
@@ -79,7 +79,7 @@ func TestSharingCloneIsLockedForAsLongAsItsStatusSays(t *testing.T) {
 				time.Sleep(x.keep.Age) // virtual time, for the snapshot's own base
 				leaveMonday(c)
 				if x.removed {
-					c.Must(c.Operator(0).Remove(t.Context(), "vol0", client.RemoveRequest{Force: true}))
+					c.Must(c.Operator(0).Remove(t.Context(), "vol0", client.RemoveRequest{Disconnect: true, NoMajority: true}))
 				}
 				time.Sleep(2 * cloneLock.For) // virtual time, until only extended locks are left
 				lock := c.Servers[0].Volume("twin").Archived().Lock
@@ -99,7 +99,7 @@ func TestCloneThatWasRemovedBeforeTheLockIsLocked(t *testing.T) {
 	bucket, o := lockedOptions()
 	servertest.InBubble(t, 1, slowly(uploader.Options{Store: bucket.Locking(0), Bases: o.Bases}), func(t *testing.T, c *servertest.Cluster) {
 		e := cloneTwin(t, c, o.Store)
-		c.Must(c.Operator(0).Remove(t.Context(), "twin", client.RemoveRequest{Force: true}))
+		c.Must(c.Operator(0).Remove(t.Context(), "twin", client.RemoveRequest{Disconnect: true, NoMajority: true}))
 		leaveMonday(c)
 		c.Servers[0].Uploader().Use(&o)
 		time.Sleep(time.Minute) // virtual time, for the first pass
@@ -113,7 +113,7 @@ func TestCloneLocksTheNewBaseOfItsSnapshotBeforeItsDailyCheck(t *testing.T) {
 	o.Store = bucket.Locking(0).WithRetention(o.Lock)
 	servertest.InBubble(t, 1, slowly(o), func(t *testing.T, c *servertest.Cluster) {
 		state := cloneTwin(t, c, o.Store).SameAs.Origin
-		c.Must(c.Operator(0).Remove(t.Context(), "vol0", client.RemoveRequest{Force: true}))
+		c.Must(c.Operator(0).Remove(t.Context(), "vol0", client.RemoveRequest{Disconnect: true, NoMajority: true}))
 		time.Sleep(6 * time.Minute) // virtual time, until after the clone's second check
 		until := o.Lock.Until(time.Now())
 		origin := &archive.Archive{Store: bucket.Locking(0), Volume: state.Volume} // locks nothing
@@ -156,26 +156,6 @@ func TestLockAddsNoLongListingToTheCheckOfAClone(t *testing.T) {
 	t.Logf("%d listings without lock, and %d with it", without, with)
 	if without == 0 || with != without {
 		t.Error("want as many with lock as without")
-	}
-}
-
-func TestLockedCloneDoesNotShareBesideAnOldMember(t *testing.T) {
-	for _, old := range []bool{false, true} {
-		_, o := lockedOptions()
-		o.CopyClones = new(false)
-		servertest.InBubble(t, 2, servertest.Patient, func(t *testing.T, c *servertest.Cluster) {
-			c.Start(0, 1)
-			c.AwaitHealthy(0, 1)
-			for _, s := range c.Servers {
-				if old {
-					s.Uploader().HearOldProgress()
-				}
-				s.Uploader().Use(&o)
-			}
-			if e := cloneRunning(t, c, o.Store); (e.SameAs == nil) != old || (e.Manifest != nil) != old {
-				t.Errorf("the other member is old: %v; got %+v", old, e)
-			}
-		})
 	}
 }
 

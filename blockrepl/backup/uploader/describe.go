@@ -27,8 +27,7 @@ import (
 // (name, size, options and snapshots) in the archive current, and tells the server's heartbeat that it may list the
 // volume. Goes to: package archive.
 //
-// Every in-sync server compares the description with the volume. The first server to notice a change stores it, and the
-// others then find nothing to do.
+// Only the sender reads and stores the description. The heartbeats of all in-sync servers list the volume.
 
 const (
 	// describeEvery is the longest interval at which the description is compared with the volume, and describeRetry
@@ -45,7 +44,6 @@ const (
 
 // describing is the state of the job that keeps the description current. Only that job uses it.
 type describing struct {
-	seen  archive.LastSeen
 	read  time.Time // when the stored description was last read
 	later time.Time // since when the stored description has differed from this server's and come from a later state; otherwise zero
 }
@@ -53,6 +51,7 @@ type describing struct {
 // own returns the description that this server would store, and false if the volume must not be described now.
 func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	number := a.host.Applier.Applied() // read first, so that the other fields of the description are at least as new as this record number
+	version := a.stateVersion()
 	state := a.v.State()
 	r := a.v.Roster()
 	metadata := a.host.Service.metadata()
@@ -65,7 +64,7 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	history := cmp.Or(a.host.PointInTime.History(), &client.HistoryStatus{}).WantedSeconds
 	d = archive.Description{Cluster: a.host.Cluster, Name: a.v.Name(), Size: state.Size, Options: optionsOf(r, history, a.shared.Load()),
 		Claim: r.Settings.Get(roster.KeyClaim), Unwritten: !used, Continues: a.origin(), Server: a.host.Self.String(), Written: a.host.Wall().UTC(), Number: number,
-		StateVersion: archive.StateVersion{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number, Projects: metadata.ProjectList().Version.Number}}
+		StateVersion: version}
 	project, _ := metadata.ProjectOfName(cmp.Or(entry.Name, d.Name))
 	d.ProjectID = project.ID
 	d.Project = project.Name
@@ -76,12 +75,9 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 		d.Share = new(defined.Of(&entry))
 	}
 	d.Share = sharespec.Sealed(d.Share)
-	stored := cmp.Or(a.stored.Load(), new(archive.Description))
-	d.StateVersion.Share = sharemeta.VersionIn(metadata, a.v.UUID(), stored.StateVersion.Share)
 	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
 	}
-	d.StateVersion.Templates = metadata.TemplateList().Version
 	for _, m := range metadata.TemplateList().Templates {
 		if m.Volume == a.v.UUID() {
 			d.Templates = append(d.Templates, archive.Template{Snapshot: m.Snapshot, Time: m.Time, Projects: m.Projects})
@@ -92,12 +88,20 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	return d, true
 }
 
+// stateVersion returns the version of the volume's settings on this server.
+func (a *Archiver) stateVersion() archive.StateVersion {
+	r := cmp.Or(a.v.Roster(), new(roster.Roster))
+	metadata := a.host.Service.metadata()
+	entry, _ := metadata.Volume(a.v.UUID())
+	stored := cmp.Or(a.stored.Load(), new(archive.Description))
+	return archive.StateVersion{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number, Projects: metadata.ProjectList().Version.Number,
+		Share: sharemeta.VersionIn(metadata, a.v.UUID(), stored.StateVersion.Share), Templates: metadata.TemplateList().Version}
+}
+
 // optionsOf returns a volume's options for its description. It names the servers of copies and witnesses only if
 // healing is off, because otherwise the cluster replaces them by itself.
 func optionsOf(r *roster.Roster, historySeconds int64, shared bool) option.Values {
-	report := option.Report(r)
-	report.HistorySeconds = &historySeconds
-	all := option.OfReport(&report).With(option.Of(&client.CreateRequest{Shared: shared}))
+	all := option.Described(r, shared, historySeconds)
 	ids := map[roster.Role][]string{}
 	for _, m := range r.Members {
 		ids[m.Role] = append(ids[m.Role], m.ID.String())
@@ -146,22 +150,19 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 	return &own
 }
 
-// awaitsDescription reports whether an activated standby must store its description before it uploads its first
-// records. Only the description names the volume's predecessor, so a follower of the archive that found a manifest
-// without the description would take the volume for a new one.
+// awaitsDescription reports whether a restored volume or an activated standby must store its description before it
+// uploads its first records. Only the description names the volume's predecessor, so a reader of the archive that found
+// a manifest without the description would take the volume for a new one.
 func (a *Archiver) awaitsDescription() bool {
 	end, _ := a.up.End()
 	stored := a.stored.Load()
-	origin := Succeeds(a.v.Volume)
+	origin := a.origin()
 	return end.Seq == 0 && origin != nil && (stored == nil || !stored.Continues.Equal(origin))
 }
 
 // isLater reports whether stored was made from a later state of the volume than own.
 func isLater(stored, own *archive.Description) bool {
-	s := stored.StateVersion
-	o := own.StateVersion
-	order := cmp.Or(s.Epoch.Compare(o.Epoch), cmp.Compare(s.Roster, o.Roster))
-	return s.Naming > o.Naming || s.Projects > o.Projects || s.Share > o.Share || s.Templates > o.Templates || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
+	return stored.StateVersion.IsAfter(own.StateVersion) || stored.StateVersion.Epoch == own.StateVersion.Epoch && stored.Number > own.Number
 }
 
 // describeStep keeps the volume's description in the archive current. The server's heartbeat lists the volume as alive
@@ -184,21 +185,16 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 		return nil, nil
 	}
 	status, err := a.v.StatusSoon(ctx)
-	rank, inSync := senderRank(&status, false)
-	if err != nil || !inSync {
+	if err != nil || !maySend(&status) {
 		return nil, err
 	}
 	if !a.shared.Swap(status.Config.Shared) && status.Config.Shared {
 		return a.tendDescription(ctx)
 	}
 	defer func() { a.publishDescribed(ctx, err) }()
-	if err := a.host.Service.CheckBoot(ctx, a.from); err != nil {
-		return nil, unlessBooted(err)
-	}
 	now := time.Now()
 	d := &a.describing
-	rereadDescription := a.rereadDescription.Swap(false)
-	if rereadDescription || now.Sub(d.read) >= describeAgain || replacement(a.stored.Load(), own) != nil {
+	if a.isSender() && (a.rereadDescription.Swap(false) || now.Sub(d.read) >= describeAgain || replacement(a.stored.Load(), own) != nil) {
 		d.read = time.Time{} // so that the next step tries again if this attempt fails
 		if err := a.storeDescription(ctx, own, now, status.State == health.Suspended); err != nil {
 			return nil, err
@@ -208,20 +204,13 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 	if own.LeftOut() {
 		return nil, nil
 	}
-	if err := a.tendVolumeHeartbeat(ctx, now, rank, status.State == health.Suspended); err != nil {
-		return nil, err
-	}
-	c := &confirmation{volume: a.v.UUID(), epoch: own.StateVersion.Epoch, suspended: status.State == health.Suspended, time: now}
-	if !c.suspended && status.Config.Master() == status.Self { // any other server may merely lag
-		c.lacks = a.up.Lacks()
-	}
-	return c, nil
+	return &confirmation{volume: a.v.UUID(), epoch: own.StateVersion.Epoch, suspended: status.State == health.Suspended, time: now}, nil
 }
 
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
 	d := &a.describing
-	var unannounced, unpinned error
-	choose := func(stored *archive.Description) *archive.Description {
+	var unannounced error
+	change := func(stored *archive.Description) *archive.Description {
 		if stored == nil && a.stored.Load() != nil { // the store has lost the description, and may have lost other objects too
 			a.auditWanted.Store(true)
 		}
@@ -231,6 +220,10 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 				return nil
 			}
 			own.Created = a.created()
+			if known := a.stored.Load(); known != nil { // it has the volume's oldest names
+				own.Terms = a.terms(&own, known)
+				return cmp.Or(replacement(known, a.withOthers(ctx, own, known)), renewed(*known, &own))
+			}
 		}
 		own.Terms = a.terms(&own, stored)
 		next := replacement(stored, a.withOthers(ctx, own, stored))
@@ -246,17 +239,7 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 		}
 		return next
 	}
-	change := func(stored *archive.Description) *archive.Description {
-		next := choose(stored)
-		if a.o.Keep.Elsewhere {
-			unpinned = a.archive().PinEndingShare(ctx, stored, next, a.host.Logger)
-			if unpinned != nil {
-				return nil
-			}
-		}
-		return next
-	}
-	stored, err := a.archive().DescribeAgain(ctx, &d.seen, change)
+	stored, err := a.archive().Describe(ctx, change)
 	if errors.Is(err, objstore.ErrCold) && !suspended { // a suspended server may not know the volume's present state
 		stored, err = a.archive().DescribeAnew(ctx, change)
 	}
@@ -270,7 +253,13 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 			a.job.Wake()
 		}
 	}
-	return cmp.Or(err, unannounced, unpinned)
+	return cmp.Or(err, unannounced)
+}
+
+// renewed returns the description known as the server of own stores it again.
+func renewed(known archive.Description, own *archive.Description) *archive.Description {
+	known.Server, known.Written = own.Server, own.Written
+	return &known
 }
 
 // created returns the time of the volume's first record, or zero if the journal no longer has that record.

@@ -47,61 +47,6 @@ func signOf(t *testing.T, a *archive.Archive) archive.Sign {
 	return beats.Of(a.Volume).Sign
 }
 
-// Standbys of release 0.4.0 read no heartbeats, and would take an idle source for dead.
-func TestVolumeHeartbeatsOutlastAnUpgrade(t *testing.T) {
-	store := archivetest.NewRemoteStore(t)
-	servertest.InBubble(t, 2, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
-		c.Start(0, 1)
-		a := &archive.Archive{Store: store, Volume: entryOf(t, store, "vol0").Volume}
-		reload := func(oldStandbys *bool) {
-			for _, s := range c.Servers {
-				s.Uploader().Use(&uploader.Options{Store: store, OldStandbys: oldStandbys})
-			}
-		}
-		want := func(when string, fresh bool) {
-			time.Sleep(3 * time.Minute) // virtual time
-			if p, err := a.VolumeHeartbeat(t.Context()); err != nil || (time.Since(p.Time) <= archive.VolumeHeartbeatEvery) != fresh {
-				t.Fatalf("%s: got %+v, %v; want a fresh pulse: %v", when, p, err, fresh)
-			}
-		}
-		c.Must(nil, a.PutVolumeHeartbeat(t.Context(), archive.VolumeHeartbeat{Time: time.Now().Add(-30*24*time.Hour + 7*time.Minute)}, time.Time{}))
-		reload(nil)
-		want("after a pulse of 0.4.0", true)
-		reload(nil)
-		want("after a reload", true)
-		want("30 days after that pulse", false)
-		reload(new(true))
-		want("on request", true)
-		reload(nil)
-		want("without the request", false)
-	})
-}
-
-// `backup remove` of release 0.4.0 takes another cluster's volume for gone after ten minutes without a pulse or a record.
-func TestIdleVolumeStaysAliveForOldClusters(t *testing.T) {
-	store := archivetest.NewRemoteStore(t)
-	servertest.InBubble(t, 2, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
-		c.Start(0, 1)
-		conn := c.Connect(0, "db")
-		defer conn.Close()
-		conn.Write(0, []byte("1"))
-		a := &archive.Archive{Store: store, Volume: entryOf(t, store, "vol0").Volume}
-		lastVolumeHeartbeat := func() archive.VolumeHeartbeat {
-			time.Sleep(8 * time.Minute) // virtual time
-			p, err := a.VolumeHeartbeat(t.Context())
-			if err != nil || time.Since(p.Time) > 2*time.Minute {
-				t.Fatalf("got %+v, %v; want a recent pulse", p, err)
-			}
-			return p
-		}
-		sender := lastVolumeHeartbeat().Server
-		c.Servers[sender[0]-'a'].Uploader().Use(nil)
-		if p := lastVolumeHeartbeat(); p.Server == sender {
-			t.Errorf("the other server has not stepped in: %+v", p)
-		}
-	})
-}
-
 func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	servertest.InBubble(t, 3, slowly(uploader.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
@@ -109,7 +54,7 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 		c.Start(0, 1, 2)
 		op := c.Operator(0)
 		c.Must(op.Create(ctx, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"b", "a"}, Witnesses: []string{"c"}, Shared: true, Label: "shop", IOPS: 50}))
-		c.Must(op.Bookmark(ctx, "db", client.BookmarkRequest{Name: "empty", KeepSeconds: 3600, Hold: true}))
+		c.Must(op.Snapshot(ctx, "db", client.SnapshotRequest{Name: "empty", KeepSeconds: 3600, Hold: true}))
 		e := entryOf(t, store, "db")
 		want := option.Values{option.Copies: "2", option.Servers: "a,b", option.Witnesses: "c", option.Shared: "yes", option.Label: "shop", option.IOPS: "50"}
 		if !maps.Equal(option.Values(e.Options).With(want), option.Values(e.Options)) || len(e.Snapshots) != 1 || !e.Snapshots[0].Held || e.Snapshots[0].Expires.IsZero() {
@@ -125,9 +70,6 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 			time.Sleep(10 * time.Second) // virtual time
 			wantSign("on two servers")
 		}
-		if p, err := a.VolumeHeartbeat(ctx); !errors.Is(err, objstore.ErrMissing) {
-			t.Errorf("got the pulse %+v, %v; want none", p, err)
-		}
 		c.Servers[0].Uploader().Use(nil)
 		time.Sleep(3 * time.Minute) // virtual time
 		wantSign("on one server")
@@ -140,7 +82,7 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 			t.Errorf("after the rename: %+v", got)
 		}
 		store.Away.Store(true)
-		c.Must(op.Remove(ctx, "orders", client.RemoveRequest{}))
+		c.Must(op.Remove(ctx, "orders", client.RemoveRequest{AcceptLoss: true}))
 		removed := time.Now()
 		time.Sleep(10 * time.Minute) // virtual time
 		store.Away.Store(false)
@@ -156,7 +98,7 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 		c.Kill(0)
 		c.Kill(1)
 		time.Sleep(time.Minute) // virtual time
-		c.Must(c.Operator(2).Remove(ctx, "orders", client.RemoveRequest{Force: true}))
+		c.Must(c.Operator(2).Remove(ctx, "orders", client.RemoveRequest{Disconnect: true, NoMajority: true, AcceptLoss: true}))
 		if got := entryOf(t, store, "orders"); got.Removed.IsZero() {
 			t.Errorf("after a removal without any of its copies: %+v", got)
 		}
@@ -209,7 +151,7 @@ func TestSnapshotBeforeTheFirstBaseIsArchivedAtOnce(t *testing.T) {
 		conn := c.Connect(0, "db")
 		defer conn.Close()
 		conn.Write(0, []byte("before"))
-		c.Must(c.Operator(0).Bookmark(t.Context(), "vol0", client.BookmarkRequest{Name: "early"}))
+		c.Must(c.Operator(0).Snapshot(t.Context(), "vol0", client.SnapshotRequest{Name: "early"}))
 		conn.Write(0, []byte("after"))
 		c.Servers[0].Uploader().Use(&uploader.Options{Store: store, Every: time.Hour})
 		time.Sleep(time.Minute) // virtual time
@@ -236,7 +178,7 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 		}
 		for i, name := range []string{"before", "second", "third", "removed"} {
 			write(int64(i % 3))
-			c.Must(c.Operator(0).Bookmark(ctx, "vol0", client.BookmarkRequest{Name: name}))
+			c.Must(c.Operator(0).Snapshot(ctx, "vol0", client.SnapshotRequest{Name: name}))
 			want[name] = bytes.Clone(now)
 			if i == 0 {
 				write(0)
@@ -249,7 +191,7 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 			write(2)
 			if e := entryOf(t, store, "vol0"); i == 4 {
 				gone = e.Snapshots[3]
-				c.Must(c.Operator(0).Bookmark(ctx, "vol0", client.BookmarkRequest{Name: gone.Name, Remove: true}))
+				c.Must(c.Operator(0).Snapshot(ctx, "vol0", client.SnapshotRequest{Name: gone.Name, Remove: true}))
 			}
 		}
 		e := entryOf(t, store, "vol0")

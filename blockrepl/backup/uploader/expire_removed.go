@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: the cluster's directory, if the archive has the setting keep_removed. Does: deletes the backups of the
@@ -64,9 +65,6 @@ func (r *removedExpiry) step(ctx context.Context) error {
 	if time.Now().Before(r.due) {
 		return nil
 	}
-	if err := r.CheckBoot(ctx, o); err != nil {
-		return unlessBooted(err)
-	}
 	stamps, err := inventory.DescriptionStamps(ctx, o.Store)
 	if err != nil {
 		return err
@@ -113,5 +111,5 @@ func (r *removedExpiry) expire(ctx context.Context, v *directory.Volume) []clien
 
 // unknownHold reports an error that keeps expired backups in the archive.
 func unknownHold(err error) client.ArchiveHold {
-	return client.ArchiveHold{Reason: err.Error(), Next: "remove that cause, and the servers try again by themselves; see blockrepl backup list"}
+	return client.ArchiveHold{Reason: err.Error(), Next: "remove that cause, and the servers try again by themselves; see " + finding.Run("backup list").Text}
 }

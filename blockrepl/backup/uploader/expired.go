@@ -19,7 +19,7 @@ func (a *Archiver) noteExpired(ctx context.Context, bases []archive.BaseName, no
 	switch {
 	case expired == 0 && !a.base.madeAt.Equal(now):
 		a.setUnpruned(nil)
-	case expired > 0 && a.o.Keep.Prunes() && a.rank == 0 && !a.base.triedDeleting:
+	case expired > 0 && a.o.Keep.Prunes() && !a.base.triedDeleting:
 		err := a.up.Archive.TryDeleting(ctx)
 		a.base.triedDeleting = err == nil || errors.Is(err, objstore.ErrUndeletable)
 		a.setUnpruned(err)
@@ -32,12 +32,15 @@ func (a *Archiver) noteExpired(ctx context.Context, bases []archive.BaseName, no
 // notePruning notes the result of a pruning that has deleted that many objects. It returns err, unless err is the
 // store's refusal to delete, which the status reports and which must not delay the uploads.
 func (a *Archiver) notePruning(deleted int, err error) error {
+	refused := errors.Is(err, objstore.ErrUndeletable)
 	if deleted > 0 {
 		a.host.Service.Recount(a.v.UUID())
+	}
+	if deleted > 0 || refused {
 		a.base.triedDeleting = true
 		a.setUnpruned(err)
 	}
-	if errors.Is(err, objstore.ErrUndeletable) {
+	if refused {
 		a.v.Warn("expired backups stay in the archive", "archive", a.o.Store.String(), "err", err)
 		return nil
 	}

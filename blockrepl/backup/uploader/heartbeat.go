@@ -43,16 +43,12 @@ type confirmation struct {
 	volume    record.VolumeID
 	epoch     record.Epoch
 	suspended bool
-	lacks     uint64 // see archive.HeartbeatEntry
 	time      time.Time
 }
 
 // confirm notes that the server's heartbeat may list the volume as alive. If c is nil, the heartbeat must not list it.
 func (a *Archiver) confirm(c *confirmation) {
 	a.heartbeatState.confirmed.Store(c)
-	if c != nil {
-		a.host.Service.archivers.Store(c.volume, a)
-	}
 	a.announceChange()
 }
 
@@ -60,16 +56,22 @@ func (a *Archiver) confirm(c *confirmation) {
 // list the volume. It does not block.
 func (a *Archiver) heartbeatEntry() (archive.HeartbeatEntry, bool) {
 	c := a.heartbeatState.confirmed.Load()
-	stored := a.stored.Load()
-	if c == nil || stored == nil || time.Since(c.time) > confirmedFor {
+	if c == nil || time.Since(c.time) > confirmedFor {
 		return archive.HeartbeatEntry{}, false
 	}
-	n := a.up.HeartbeatEntry(stored)
+	var n archive.HeartbeatEntry
+	switch heard, stored := a.role.heard.Load(), a.stored.Load(); {
+	case a.isSender() && stored != nil:
+		n = a.up.HeartbeatEntry(stored)
+	case heard != nil && heard.Digest != 0:
+		n = archive.HeartbeatEntry{Stored: heard.Timeline.To.Seq, Digest: heard.Digest}
+	default: // the archive may not describe the volume yet
+		return n, false
+	}
 	n.Volume = c.volume
 	n.Epoch = c.epoch
 	n.Number = a.v.State().Committed
 	n.Suspended = c.suspended
-	n.Lacks = c.lacks
 	return n, true
 }
 
@@ -88,25 +90,16 @@ func (a *Archiver) announceChange() {
 // announcedNumber returns the last record number that standbys can learn from heartbeats, without listing the store.
 // The activation of a standby therefore reaches at least this record.
 func (a *Archiver) announcedNumber() record.Seq {
-	last := a.heartbeatState.announced.Load()
-	if a.host.Service.isHeartbeatRefused() {
-		return record.Seq(a.volumeHeartbeatSeq.Load())
+	if last := a.heartbeatState.announced.Load(); last != nil {
+		return last.Number
 	}
-	if last == nil {
-		return 0
-	}
-	if a.host.Service.ServesOldStandbys() {
-		return min(last.Number, record.Seq(a.volumeHeartbeatSeq.Load()))
-	}
-	return last.Number
+	return 0
 }
 
 // heartbeatWriter stores the server's heartbeats under one version of the settings.
 type heartbeatWriter struct {
 	*archive.HeartbeatWriter
 	options *Options
-	guard   *guard
-	all     *archive.Heartbeats // of all servers; only IsTwinReported polls them
 }
 
 // currentWriter returns the writer for the present settings, or nil if the server has no archive.
@@ -118,12 +111,7 @@ func (s *Service) currentWriter() *heartbeatWriter {
 		return nil
 	}
 	if s.writer == nil || s.writer.options != o {
-		s.writer = &heartbeatWriter{HeartbeatWriter: archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation), options: o, all: archive.NewHeartbeats()}
-		s.writer.Boot = s.cluster.Boot
-		s.writer.guard = newGuard(s.cluster.Boot)
-		if s.twin.lives.Load() { // other settings may name the same store
-			s.writer.AssumeTwin()
-		}
+		s.writer = &heartbeatWriter{HeartbeatWriter: archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation), options: o}
 	}
 	return s.writer
 }
@@ -142,8 +130,7 @@ func (s *Service) addSharedJobs(runner *jobs.Runner) {
 		Retry: backoff.Between(describeEvery, describeRetry)}, s.listDescriptions)
 }
 
-// archiversUsing returns the archivers that were made from the settings o and have called confirm with a confirmation at least
-// once.
+// archiversUsing returns the archivers that were made from the settings o and have been in sync at least once.
 func (s *Service) archiversUsing(o *Options) (list []*Archiver) {
 	for _, a := range s.archivers.Range {
 		if a := a.(*Archiver); a.from == o {
@@ -154,29 +141,18 @@ func (s *Service) archiversUsing(o *Options) (list []*Archiver) {
 }
 
 func (s *Service) beat(ctx context.Context, w *heartbeatWriter) error {
-	o := w.options
-	s.watchTwin(ctx, w.HeartbeatWriter, o)
-	if s.listenForOriginal(w) {
-		return nil
-	}
 	var live []archive.HeartbeatEntry
 	said := map[*Archiver]*archive.HeartbeatEntry{}
-	for _, a := range s.archiversUsing(o) {
+	for _, a := range s.archiversUsing(w.options) {
 		said[a] = nil
 		if n, vouches := a.heartbeatEntry(); vouches {
 			live = append(live, n)
 			said[a] = &n
 		}
 	}
-	if len(live) > 0 {
-		if err := s.CheckBoot(ctx, o); err != nil {
-			return unlessBooted(err)
-		}
-	}
 	if err := w.Put(ctx, s.cluster.Wall().UTC(), live); err != nil {
 		return err
 	}
-	s.breakLockstep(w)
 	for a, n := range said {
 		a.heartbeatState.announced.Store(n)
 	}
@@ -191,10 +167,6 @@ func (s *Service) heartbeatFailure() string {
 	return ""
 }
 
-// isHeartbeatRefused reports whether the store denies permission to write the server's heartbeat, as a bucket policy
-// written for release 0.4.0 may do.
-func (s *Service) isHeartbeatRefused() bool { return objstore.IsRefusal(s.heartbeatJob.State().Err) }
-
 // Refusal returns the store's answer if the store denies this server permission to write its heartbeat, or else nil.
 func (s *Service) Refusal() error {
 	if err := s.heartbeatJob.State().Err; objstore.IsRefusal(err) {
@@ -203,13 +175,13 @@ func (s *Service) Refusal() error {
 	return nil
 }
 
-// listDescriptions lists the descriptions in the archive, and tells each volume whose description is missing or has
+// listDescriptions lists the descriptions in the archive, and tells each volume that this server sends whose description is missing or has
 // changed to read it again. That repairs a description that the store has lost, or that a delayed write has replaced.
 func (s *Service) listDescriptions(ctx context.Context) error {
 	o := s.Options()
 	var confirmed []*Archiver
 	for _, a := range s.archiversUsing(o) {
-		if a.heartbeatState.confirmed.Load() != nil {
+		if a.isSender() && a.heartbeatState.confirmed.Load() != nil {
 			confirmed = append(confirmed, a)
 		}
 	}

@@ -27,16 +27,19 @@ func (h *archiveHistory) changeDescription() {
 		h.Must(op.Set(ctx, "vol0", client.SetRequest{Label: &h.label}))
 	case n == 1 && len(h.snapshots) > 0:
 		i := h.r.IntN(len(h.snapshots))
-		h.Must(op.Bookmark(ctx, "vol0", client.BookmarkRequest{Name: h.snapshots[i].Name, Remove: true}))
+		if h.snapshots[i].Held {
+			h.Must(op.Snapshot(ctx, "vol0", client.SnapshotRequest{Name: h.snapshots[i].Name, Existing: true}))
+		}
+		h.Must(op.Snapshot(ctx, "vol0", client.SnapshotRequest{Name: h.snapshots[i].Name, Remove: true}))
 		h.snapshots = slices.Delete(h.snapshots, i, i+1)
 	case n == 2 && len(h.snapshots) > 0:
 		s := &h.snapshots[h.r.IntN(len(h.snapshots))]
 		s.Held = !s.Held
-		h.Must(op.Bookmark(ctx, "vol0", client.BookmarkRequest{Name: s.Name, Existing: true, Hold: s.Held}))
+		h.Must(op.Snapshot(ctx, "vol0", client.SnapshotRequest{Name: s.Name, Existing: true, Hold: s.Held}))
 	default:
-		r, err := op.Bookmark(ctx, "vol0", client.BookmarkRequest{Name: fmt.Sprint("s", h.r.Uint32())})
+		r, err := op.Snapshot(ctx, "vol0", client.SnapshotRequest{Name: fmt.Sprint("s", h.r.Uint32())})
 		h.Must(r, err)
-		b := r.Bookmark
+		b := r.Snapshot
 		h.snapshots = append(h.snapshots, modelSnapshot{Snapshot: archive.Snapshot{Name: b.Name, Number: record.Seq(b.Seq), Time: b.Time, Size: b.SizeBytes}})
 	}
 	h.changed = time.Now()
@@ -77,7 +80,7 @@ func (h *archiveHistory) checkDescription(a *archive.Archive, losses int) {
 
 // knows reports whether server i has the content of a snapshot. A status omits those that it does not know, or that are lost.
 func (h *archiveHistory) knows(i int, name string) bool {
-	return slices.ContainsFunc(h.Vol(i).PointInTime().OwnSnapshots().Bookmarks, func(b client.Bookmark) bool { return b.Name == name })
+	return slices.ContainsFunc(h.Vol(i).PointInTime().OwnSnapshots().Snapshots, func(b client.Snapshot) bool { return b.Name == name })
 }
 
 func (h *archiveHistory) restoreSnapshot(a *archive.Archive, s archive.Snapshot) error {

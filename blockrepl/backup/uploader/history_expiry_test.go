@@ -91,10 +91,10 @@ func (h *archiveHistory) changeClones() {
 			copy(c.content[w.off:], w.data)
 		}
 		c.first = slices.Clone(c.content)
-		h.Must(op.Bookmark(ctx, "vol0", client.BookmarkRequest{Name: c.name}))
+		h.Must(op.Snapshot(ctx, "vol0", client.SnapshotRequest{Name: c.name}))
 		r, err := op.Clone(ctx, "vol0", client.CloneRequest{At: c.name, To: c.name}, func(client.WorkStatus) {})
 		h.Must(nil, errors.Join(err, c.id.UnmarshalText([]byte(r.UUID))))
-		h.Must(op.Bookmark(ctx, "vol0", client.BookmarkRequest{Name: c.name, Remove: true}))
+		h.Must(op.Snapshot(ctx, "vol0", client.SnapshotRequest{Name: c.name, Remove: true}))
 		h.clones = append(h.clones, c)
 		h.changed = time.Now()
 		h.logf("%s is made", c.name)
@@ -115,7 +115,7 @@ func (h *archiveHistory) changeClones() {
 func (h *archiveHistory) removeClone(c *modelClone) {
 	h.awaitClone(c, "in sync", func(st client.VolumeStatus) bool { return len(st.InSync) == len(h.running()) })
 	c.removed = time.Now()
-	h.Must(h.Operator(h.running()[0]).Remove(h.T.Context(), c.name, client.RemoveRequest{Force: true}))
+	h.Must(h.Operator(h.running()[0]).Remove(h.T.Context(), c.name, client.RemoveRequest{Disconnect: true, NoMajority: true, AcceptLoss: true}))
 	h.logf("%s is removed", c.name)
 }
 

@@ -42,6 +42,7 @@ var (
 //   - a snapshot that a status called restorable stays so, whatever expires, and never has another content;
 //   - a pinned state stays readable, whatever expires;
 //   - a clone that a status called present stays restorable, and its backups expire after its removal, but not early;
+//   - once the store works, exactly one server sends;
 //   - no status reports tampering, because the store's faults and losses are no forgeries;
 //   - in every other history, all that holds with add-only keys and a pruning elsewhere, and object lock saves the
 //     newest state and the snapshots from a thief.
@@ -131,9 +132,7 @@ func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 	h.Volume.Size = oneOf[int64](r, 256<<10, 256<<10, 256<<10, archive.ChunkBytes+128<<10)
 	h.logf("versioned %v, unconditional %v, bases %v, keep %v", h.bucket.Versioned, h.bucket.Unconditional, h.opt.Bases, h.opt.Keep.Age)
 	t.Cleanup(func() {
-		for i := range h.Servers {
-			h.Kill(i)
-		}
+		h.KillAll()
 		time.Sleep(archivetest.DelayMax) // delayed writes must not outlive the test
 	})
 	h.Start(0, 1, 2)
@@ -183,6 +182,9 @@ func (h *archiveHistory) play() {
 	h.write()
 	h.awaitArchived()
 	h.awaitSnapshots()
+	if senders := slices.DeleteFunc(h.running(), func(i int) bool { return !h.Vol(i).Archived().Sends }); len(senders) != 1 {
+		h.T.Fatalf("FAULT: the senders are %v", senders)
+	}
 	h.changeDescription()
 	time.Sleep(time.Minute + time.Second)
 	h.pruneElsewhere()
@@ -252,7 +254,7 @@ func (h *archiveHistory) awaitArchived() {
 	h.check()
 }
 
-// settle applies f to all servers, and waits until delayed writes have landed and each server has audited the archive.
+// settle applies f to all servers, and waits until delayed writes have landed and the sender has audited the archive.
 func (h *archiveHistory) settle(f archivetest.Faults) {
 	h.logf("faults of all servers: %+v", f)
 	h.bucket.SetFaults(f, 0, 1, 2)

@@ -34,10 +34,9 @@ func (a *Archiver) tendHolds(ctx context.Context, now time.Time) error {
 	usable, ok := a.usableBase()
 	a.mu.Lock()
 	expired := a.status.ExpiredBases
-	sends := a.status.Sends
 	a.mu.Unlock()
 	c := &a.holds
-	if !ok || !sends || !c.isDue(usable, expired, min(heldEvery, a.o.Bases/4), now) {
+	if !ok || !c.isDue(usable, expired, min(heldEvery, a.o.Bases/4), now) {
 		return nil
 	}
 	keep := a.retention(ctx).WithAbandoned(a.up.Abandonments())

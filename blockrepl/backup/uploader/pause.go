@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -37,8 +38,8 @@ func (s *Service) whyPaused(id record.VolumeID) string {
 	if !sum.IsExceeded() {
 		return ""
 	}
-	return fmt.Sprintf("the backups of project %s are paused, because they take %s and its bound is %s; see: blockrepl project show %[1]s",
-		p.Name, units.Bytes(sum.Bytes), units.Bytes(sum.BoundBytes))
+	return fmt.Sprintf("the backups of project %s are paused, because they take %s and its bound is %s; see: %v",
+		p.Name, units.Bytes(sum.Bytes), units.Bytes(sum.BoundBytes), finding.Run("project show", p.Name))
 }
 
 // decidePause decides whether this round uploads. A base (full backup) in progress is finished, because its chunks take
@@ -55,11 +56,12 @@ func (a *Archiver) decidePause(now time.Time) {
 func (a *Archiver) isPaused() bool { return a.pause.Load() != nil }
 
 // mustCorrect reports whether the archive has yet to learn that a backup may be wrong, because of a break, a difference,
-// or a history that the volume has left. Restores warn only of what the archive knows, so this round must upload.
+// a history that the volume has left, a fork, or a lost manifest. Restores warn only of what the archive knows, so this
+// round must upload.
 func (a *Archiver) mustCorrect() bool {
 	end, _ := a.up.End()
 	differs := a.proving.unsaved.Load() && a.up.HasUnstoredDifferences()
-	return a.status.Bases > 0 && (end.Seq < a.v.LastBreak() || differs || !a.up.Agrees())
+	return a.status.Bases > 0 && (end.Seq < a.v.LastBreak() || differs || !a.up.Agrees() || a.up.LacksManifest() || a.up.SuspectsFork())
 }
 
 // mustRepair reports whether the newest base is damaged, gone or wrong, or precedes a break or a gap. A paused project
@@ -67,13 +69,13 @@ func (a *Archiver) mustCorrect() bool {
 func (a *Archiver) mustRepair(now time.Time) bool {
 	_, usable := a.usableBase()
 	lacksBase := a.base.lost || a.status.Bases > 0 && !usable
-	return (a.rank == 0 && lacksBase || a.isMendingDue()) && a.baseDue(now)
+	return (lacksBase || a.isMendingDue()) && a.baseDue(now)
 }
 
 // mustRenew reports whether pruning needs a new base, and this server can make one once it has sent the records. baseDue
 // cannot tell, because it sees only the records in the archive.
 func (a *Archiver) mustRenew(now time.Time) bool {
-	if a.rank > 0 || now.Before(a.base.notBefore) || a.v.Filling() != "" {
+	if now.Before(a.base.notBefore) || a.v.Filling() != "" {
 		return false
 	}
 	bases := a.status.Bases // a.mu is not needed, because only the rounds write the fields that are read here
@@ -94,7 +96,6 @@ func pruningNeedsBase(keep retention.Keep, bases int, ageOfOldest time.Duration)
 
 // tendPaused replaces the uploads of a round. It prunes on a timer, because no new base triggers that.
 func (a *Archiver) tendPaused(ctx context.Context, now time.Time) error {
-	a.setSending(a.rank == 0)
 	a.refreshed = time.Time{}
 	due := now.Sub(a.pauseChecked) >= min(busyAudit, a.o.Bases/4)
 	if due {
@@ -116,7 +117,7 @@ func (a *Archiver) tendPaused(ctx context.Context, now time.Time) error {
 	a.mu.Lock()
 	expired := a.status.ExpiredBases
 	a.mu.Unlock()
-	if expired == 0 || a.rank > 0 || !a.up.Agrees() || !a.mayPruneNow(now) {
+	if expired == 0 || !a.up.Agrees() || !a.mayPruneNow(now) {
 		return nil
 	}
 	if keep := a.retention(ctx); keep.Prunes() {

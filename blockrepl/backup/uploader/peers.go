@@ -7,25 +7,23 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the server's start. Does: connects the Service with those of the other servers. Goes to: package relay.
 
-// proofRoute tells a server the outcome of comparing a volume with its archive.
-var proofRoute = relay.Route[ProofNews, struct{}]{Path: "/peer/archive/proof"}
-
 // progressRoute returns how far the server has sent a volume to the archive.
-var progressRoute = relay.Route[progressRequest, Progress]{Path: "/peer/archive/progress"}
+var progressRoute = relay.Route[ProgressRequest, Progress]{Path: "/peer/archive/progress"}
 
-type progressRequest struct {
+// ProgressRequest asks a server for its Progress.
+type ProgressRequest struct {
 	Volume record.VolumeID `json:"volume"`
+	Names  bool            `json:"names,omitempty"` // the master names the called server as the sender
+	News   bool            `json:"news,omitempty"`  // the caller's own Progress has changed
 }
 
-// progressWait bounds a call of progressRoute. After that time the caller reads the progress from the
-// archive instead.
+// progressWait bounds a call of progressRoute.
 const progressWait = time.Second
 
 // pinRoute has a server store or release a reader's pin, for a server whose keys may only read the archive.
@@ -47,23 +45,16 @@ func askToPin(ctx context.Context, h *volume.Host, view directory.View, q PinReq
 }
 
 // Start adds the archive's jobs that the volumes share. It must precede the opening of the volumes.
-func (s *Service) Start(h *volume.Host, boot string, metadata func() *directory.Metadata, view func() directory.View, publish func(...directory.Entry) error) {
+func (s *Service) Start(h *volume.Host, metadata func() *directory.Metadata, view func() directory.View, publish func(...directory.Entry) error) {
 	pinRoute.Serve(h.Relay, func(ctx context.Context, q PinRequest) (relay.None, error) {
 		return relay.None{}, s.ServePin(ctx, q)
 	})
 	pin := func(ctx context.Context, q PinRequest) error { return askToPin(ctx, h, view(), q) }
-	progressRoute.Serve(h.Relay, func(_ context.Context, q progressRequest) (Progress, error) {
-		return s.Progress(q.Volume), nil
+	progressRoute.Serve(h.Relay, func(_ context.Context, q ProgressRequest) (Progress, error) {
+		return s.Progress(q), nil
 	})
-	ask := func(ctx context.Context, server record.ServerID, id record.VolumeID) (Progress, error) {
-		return progressRoute.Within(progressWait).Call(ctx, h.Relay, server, progressRequest{id})
-	}
-	proofRoute.Serve(h.Relay, func(_ context.Context, news ProofNews) (struct{}, error) {
-		s.HearProof(news)
-		return struct{}{}, nil
-	})
-	tell := func(ctx context.Context, server record.ServerID, news ProofNews) {
-		_, _ = proofRoute.Within(progressWait).Call(ctx, h.Relay, server, news) // the server also asks by itself
+	ask := func(ctx context.Context, server record.ServerID, q ProgressRequest) (Progress, error) {
+		return progressRoute.Within(progressWait).Call(ctx, h.Relay, server, q)
 	}
 	removedAt := func(id record.VolumeID) time.Time {
 		for _, e := range h.Catalog.Removed() {
@@ -73,7 +64,6 @@ func (s *Service) Start(h *volume.Host, boot string, metadata func() *directory.
 		}
 		return time.Time{}
 	}
-	s.recallTwin(datadir.TwinMark{Data: h.DataDir, Files: h.Files})
-	s.follow(h.Jobs, Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, TellProof: tell, Metadata: metadata, Wall: h.Wall,
-		RemovedAt: removedAt, Name: h.Cluster, Door: h.Door, Logger: h.Logger, AskToPin: pin, Boot: boot, Publish: publish})
+	s.follow(h.Jobs, Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, Metadata: metadata, Wall: h.Wall,
+		RemovedAt: removedAt, Name: h.Cluster, Door: h.Door, Logger: h.Logger, AskToPin: pin, Publish: publish})
 }

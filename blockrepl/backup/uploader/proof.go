@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,8 +15,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,12 +26,10 @@ import (
 
 const (
 	// ProofEvery is the longest interval between two comparisons. It leaves some hours of the day for the comparison
-	// itself, and for other servers to step in.
+	// itself, and for a change of the sender.
 	ProofEvery = 20 * time.Hour
 	// ProofOverdue is the age of the last proof at which the status asks for attention.
 	ProofOverdue = 26 * time.Hour
-	// A server waits for 1/proofWaitShare of the interval for each server that is ranked before it.
-	proofWaitShare = 20
 	// downloadTurn is how long one volume may download a base that lacks checksums before other volumes get a turn.
 	downloadTurn = 5 * time.Minute
 	// recheckRanges bounds the differing ranges on which the other copies vote before the archive is blamed.
@@ -49,8 +47,7 @@ func ProofJob(name string) jobs.Kind {
 var ErrDiffers = errors.New("a difference was found, and is being mended")
 
 var (
-	errOwnCopyDiffers = errors.New("this server's copy differs from the other copies, so it cannot judge the backup; see `blockrepl status`")
-	errOldFormat      = errors.New("bases (full backups) are stored in the format of release 0.4.0, because of an old member or old_standbys")
+	errOwnCopyDiffers = finding.Errorf("this server's copy differs from the other copies, so it cannot judge the backup; see `%v`", finding.Run("status"))
 )
 
 // proofWork is the state of proving a volume's archive.
@@ -59,16 +56,12 @@ type proofWork struct {
 	unsaved atomic.Bool                     // this server has changed the proof, and has yet to store the manifest
 	mending atomic.Pointer[archive.Mending] // what the last comparison of the volume has found wrong, or nil
 
-	oldSender atomic.Bool // the server that sends runs release 0.5.0, and so compares nothing
+	// Only the rounds use these two fields.
+	seen   time.Time // the Time of the newest proof
+	seenAt time.Time // when this server first saw that proof
 
-	// Only the rounds use these three fields.
-	neglected time.Time // since when the newest base has awaited a comparison on which the sender is not working, or zero
-	seen      time.Time // the Time of the newest proof
-	seenAt    time.Time // when this server first saw that proof
-
-	judgings int                // the attempts of judgeEarlierBase since its last result; only job uses it
-	sought   archive.BaseName   // see looksForLaterBase; only job uses it
-	strays   archive.StrayWatch // only job uses it
+	judgings int              // the attempts of judgeEarlierBase since its last result; only job uses it
+	sought   archive.BaseName // see looksForLaterBase; only job uses it
 
 	snapshotProofs
 
@@ -79,22 +72,8 @@ type proofWork struct {
 	failure  string
 }
 
-// proofFacts is what decides whether a server compares the volume with its archive.
-type proofFacts struct {
-	rank     int
-	madeBase bool          // this server has made the newest base
-	unproven bool          // the newest base has no proof, or the image may have changed without a record since
-	age      time.Duration // of the newest proof
-	every    time.Duration
-	stepsIn  bool // the servers that are ranked before this one have not compared the newest base in time
-}
-
-func (f proofFacts) isDue() bool {
-	return f.unproven && (f.rank == 0 || f.madeBase || f.stepsIn) || f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare
-}
-
 // tendProof starts a comparison if one is due.
-func (a *Archiver) tendProof(ctx context.Context, now time.Time) {
+func (a *Archiver) tendProof(now time.Time) {
 	w := &a.proving
 	proof := a.up.Proof()
 	if w.seenAt.IsZero() || !proof.Time.Equal(w.seen) {
@@ -102,50 +81,35 @@ func (a *Archiver) tendProof(ctx context.Context, now time.Time) {
 		w.seenAt = now
 	}
 	base, ok := a.usableBase()
-	if a.rank == 0 {
-		w.oldSender.Store(false)
-	}
-	awaited := ok && !proof.Differs() && a.awaitsProof(base)
-	w.neglected = cmp.Or(w.neglected, now)
+	awaited := ok && !proof.Differs() && !a.up.HasProven(base)
 	if awaited {
-		a.askedSender = time.Time{} // the next round asks whether the sender is comparing
-		w.job.WakeIn(baseRetry)     // bounds the pause after a failure, because `backup wait` waits for this comparison
-	} else {
-		w.neglected = time.Time{}
+		w.job.WakeIn(baseRetry) // bounds the pause after a failure, because `backup wait` waits for this comparison
 	}
-	snapshotsAreLate := a.watchSnapshotProofs(now)
 	a.mu.Lock()
 	if ok && w.began.IsZero() {
 		w.began = now
 	}
 	a.mu.Unlock()
-	if !ok || a.isMendingDue() || a.v.Suspect() || a.hasOldReader() && !proof.Unmended() { // only a comparison ends a difference
+	if !ok || a.isMendingDue() || a.v.Suspect() {
 		return
 	}
-	f := proofFacts{rank: a.rank, madeBase: a.base.made == base, age: now.Sub(w.seenAt), every: min(ProofEvery, 2*a.o.Bases)}
-	f.stepsIn = awaited && now.Sub(w.neglected) >= time.Duration(a.rank)*(senderWait+2*a.o.Every)
 	urgency := 0
-	if awaited && f.madeBase { // go before the routine comparisons, which a start queues for all volumes
+	if awaited && a.base.made == base { // go before the routine comparisons, which a start queues for all volumes
 		urgency = 1
 	}
 	imageGen := a.v.State().ImageGen
 	a.mu.Lock()
-	f.unproven = !proof.IsOf(base) || proof.Differs() || w.compared.IsZero() || w.imageGen != imageGen
-	compares := a.rank == 0 || !w.compared.IsZero() && now.Sub(w.compared) < f.every
+	unproven := !proof.IsOf(base) || proof.Differs() || w.compared.IsZero() || w.imageGen != imageGen
 	a.mu.Unlock()
-	isSnapshotsTurn := !f.isDue() || w.volumeWasLast.Load() && !proof.Differs()
-	if (compares || snapshotsAreLate) && isSnapshotsTurn && a.tendSnapshotProofs(ctx, proof, urgency) {
+	isDue := unproven || now.Sub(w.seenAt) >= min(ProofEvery, 2*a.o.Bases)
+	isSnapshotsTurn := !isDue || w.volumeWasLast.Load() && !proof.Differs()
+	if isSnapshotsTurn && a.tendSnapshotProofs(proof, urgency) {
 		return
 	}
 	w.volumeWasLast.Store(false)
-	if f.isDue() {
+	if isDue {
 		a.offerProof(urgency, a.proveVolume)
 	}
-}
-
-// awaitsProof reports whether base has yet to be proven, and no earlier release stands in the way.
-func (a *Archiver) awaitsProof(base archive.BaseName) bool {
-	return !a.up.HasProven(base) && !a.hasOldReader() && !a.proving.oldSender.Load()
 }
 
 // reportUnproven sets st.Unproven and st.UnprovenSnapshot. st may be nil.
@@ -156,7 +120,7 @@ func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 	if st == nil || st.Bases == 0 || usable == nil {
 		return
 	}
-	st.Unproven = a.awaitsProof(*usable)
+	st.Unproven = !a.up.HasProven(*usable)
 	st.UnprovenSnapshot = a.awaitedSnapshot()
 	if (st.Unproven || st.UnprovenSnapshot != "") && st.Proof != nil && a.v.Suspect() {
 		st.Proof.Failure = errOwnCopyDiffers.Error()
@@ -192,7 +156,7 @@ func (a *Archiver) proveVolume(ctx context.Context) error {
 		return nil
 	}
 	base := *usable
-	if err := a.proveHistory(ctx, base); err != nil {
+	if err := a.proveBranch(ctx, base); err != nil {
 		return err
 	}
 	last := a.up.Proof()
@@ -218,7 +182,6 @@ func (a *Archiver) proveVolume(ctx context.Context) error {
 	if last.IsOf(base) && last.Matches(at, measured.Digests.Total()) { // neither side has changed, so the store is not asked
 		last.Time = slices.MaxFunc([]time.Time{measuredAt, last.Time.Add(1)}, time.Time.Compare) // even if the clock went back
 		a.up.AdoptProof(last)
-		a.tellProof(ctx)
 	} else if err := a.compareVolume(ctx, base, at, measured, measuredAt); err != nil {
 		return err
 	}
@@ -272,7 +235,7 @@ func (a *Archiver) compareVolume(ctx context.Context, base archive.BaseName, at 
 		return err
 	}
 	var mending *archive.Mending
-	a.changeProof(ctx, func(p *archive.Proof) {
+	a.changeProof(func(p *archive.Proof) {
 		p.NoteVolume(base, at, c, now)
 		if p.Differs() {
 			mending = &archive.Mending{Base: base, Ranges: c.Differing, Anew: a.proving.mending.Load() != nil}
@@ -313,7 +276,7 @@ func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, 
 	}
 	giveUp := func(p *archive.Proof) { p.Unjudged = broken }
 	if !ok {
-		a.changeProof(ctx, giveUp)
+		a.changeProof(giveUp)
 		return nil
 	}
 	plan, err := restore.PlanFrom(ctx, a.archive(), earlier, at)
@@ -329,12 +292,12 @@ func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, 
 	}
 	a.proving.judgings = 0
 	if err != nil {
-		a.changeProof(ctx, giveUp)
+		a.changeProof(giveUp)
 		a.host.Logger.Warn("the backups from before a repair could not be compared, and may hold wrong blocks", "seq", uint64(base.At.Seq), "err", err)
 	} else if len(c.Differing) > 0 {
 		// The earlier proofs count for nothing, because the copy that made them may have had the wrong blocks too.
 		d := archive.NewDifference(new(client.Proof), base.At.Seq-1, c, now)
-		a.changeProof(ctx, func(p *archive.Proof) { p.Differences = archive.WithDifference(p.Differences, d) })
+		a.changeProof(func(p *archive.Proof) { p.Differences = archive.WithDifference(p.Differences, d) })
 	}
 	return nil
 }
@@ -379,8 +342,8 @@ func (a *Archiver) recheck(ctx context.Context, ranges []int64) error {
 	return err
 }
 
-// changeProof changes the proof, tells the other servers and the operator, and has the next round store it.
-func (a *Archiver) changeProof(ctx context.Context, change func(*archive.Proof)) {
+// changeProof changes the proof, tells the operator, and has the next round store it.
+func (a *Archiver) changeProof(change func(*archive.Proof)) {
 	var notes []*replica.Note
 	a.up.ChangeProof(a.host.Wall(), func(p *archive.Proof) {
 		before := p.Differences
@@ -388,7 +351,7 @@ func (a *Archiver) changeProof(ctx context.Context, change func(*archive.Proof))
 		notes = ProofNotes("the backup", before, p.Differences)
 	})
 	a.proving.unsaved.Store(true)
-	a.tellProof(ctx)
+	a.spreadNews()
 	for _, n := range notes {
 		a.v.PostNote(n)
 	}
@@ -402,7 +365,7 @@ func ProofNotes(subject string, before, after []client.Difference) (notes []*rep
 		wasOpen := slices.ContainsFunc(before, func(old client.Difference) bool {
 			return old.IsOpen() && old.Snapshot == d.Snapshot && old.Found.Equal(d.Found)
 		})
-		args := []any{"reason", subject + " " + d.String()}
+		args := []any{"reason", subject + " " + wording.DifferenceText(d)}
 		switch {
 		case d.IsOpen() && !wasOpen:
 			notes = append(notes, &replica.Note{Text: replica.NoteBackupDiffers, Args: args, Warn: true})
@@ -413,40 +376,12 @@ func ProofNotes(subject string, before, after []client.Difference) (notes []*rep
 	return notes
 }
 
-// tellProof passes the proof to the other copies, because the master answers `backup wait`. A server that misses it gets
-// the proof with the sender's Progress.
-func (a *Archiver) tellProof(ctx context.Context) {
-	var all sync.WaitGroup
-	for _, id := range roster.Without(cmp.Or(a.v.Roster(), &roster.Roster{}).Copies(), a.host.Self) {
-		all.Go(func() {
-			a.host.Service.cluster.TellProof(ctx, id, ProofNews{a.v.UUID(), a.o.Store.String(), a.up.Proof()})
-		})
-	}
-	all.Wait()
-}
-
-// ProofNews carries a proof from one server to another.
-type ProofNews struct {
-	Volume  record.VolumeID `json:"volume"`
-	Archive string          `json:"archive"`
-	Proof   *archive.Proof  `json:"proof"`
-}
-
-// HearProof adopts another server's proof. Other servers call it through Cluster.TellProof.
-func (s *Service) HearProof(news ProofNews) {
-	found, _ := s.archivers.Load(news.Volume)
-	if a, ok := found.(*Archiver); ok && a.o.Store.String() == news.Archive {
-		a.up.AdoptProof(news.Proof)
-	}
-}
-
 // proofStatus returns the proof for the status, or nil if the archive has nothing to compare yet.
 func (a *Archiver) proofStatus() *client.Proof {
 	p := a.up.Proof().Proof
 	if p.Unmended() {
 		p.Differences = withLosses(p.Differences, a.namedSnapshots())
 	}
-	oldFormat := a.hasOldReader() && !p.Unmended()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.proving.began.IsZero() && len(p.Differences) == 0 {
@@ -456,9 +391,6 @@ func (a *Archiver) proofStatus() *client.Proof {
 	if s := a.proving.setback.Load(); s != nil {
 		p.Failure = cmp.Or(p.Failure, s.err.Error())
 	}
-	p.Overdue = !oldFormat && !a.proving.began.IsZero() && min(time.Since(a.proving.began), a.host.Wall().Sub(p.Time)) > ProofOverdue
-	if oldFormat {
-		p.Failure = errOldFormat.Error()
-	}
+	p.Overdue = !a.proving.began.IsZero() && min(time.Since(a.proving.began), a.host.Wall().Sub(p.Time)) > ProofOverdue
 	return &p
 }

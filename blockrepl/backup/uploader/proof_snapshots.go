@@ -1,7 +1,6 @@
 package uploader
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,8 +23,6 @@ type snapshotProofs struct {
 	setback       atomic.Pointer[setback]
 	// volumeWasLast gives a snapshot the next turn, because a volume with frequent bases is always due for a comparison.
 	volumeWasLast atomic.Bool
-	// snapshotsNeglected is like proofWork.neglected, for the bases of snapshots. Only the rounds use it.
-	snapshotsNeglected time.Time
 }
 
 type wrongSnapshot struct {
@@ -66,7 +63,7 @@ func (a *Archiver) noteSnapshotBase(s archive.Snapshot) {
 		wrong.replaced.Store(true)
 	}
 	if a.up.Proof().HasSnapshot(s) {
-		a.changeProof(a.jobs.Context(), func(p *archive.Proof) {
+		a.changeProof(func(p *archive.Proof) {
 			p.Snapshots = slices.DeleteFunc(slices.Clone(p.Snapshots), func(taken int64) bool { return taken == idOf(s).time })
 		})
 	}
@@ -81,33 +78,17 @@ func (a *Archiver) unprovenSnapshots(list []Snapshot, proof *archive.Proof) []ar
 	})
 }
 
-// awaitedSnapshot names a snapshot whose proof `backup wait` waits for. It returns "" if there is none, or if an earlier
-// release stands in the way.
+// awaitedSnapshot names a snapshot whose proof `backup wait` waits for. It returns "" if there is none.
 func (a *Archiver) awaitedSnapshot() string {
-	if a.hasOldReader() || a.proving.oldSender.Load() {
-		return ""
-	}
 	if unproven := a.unprovenSnapshots(a.namedSnapshots(), a.up.Proof()); len(unproven) > 0 {
 		return unproven[0].Name
 	}
 	return ""
 }
 
-// watchSnapshotProofs reports whether the servers that are ranked before this one have not compared a snapshot in time.
-func (a *Archiver) watchSnapshotProofs(now time.Time) (late bool) {
-	w := &a.proving
-	if a.awaitedSnapshot() == "" {
-		w.snapshotsNeglected = time.Time{}
-		return false
-	}
-	a.askedSender = time.Time{} // the next round asks whether the sender is comparing
-	w.snapshotsNeglected = cmp.Or(w.snapshotsNeglected, now)
-	return now.Sub(w.snapshotsNeglected) >= time.Duration(a.rank)*baseRetry
-}
-
 // tendSnapshotProofs forgets the differences that concern no restorable moment, and starts the comparison of the next
 // snapshot. It reports whether there is one to compare now.
-func (a *Archiver) tendSnapshotProofs(ctx context.Context, proof *archive.Proof, urgency int) bool {
+func (a *Archiver) tendSnapshotProofs(proof *archive.Proof, urgency int) bool {
 	described := a.stored.Load()
 	if described == nil {
 		return false
@@ -116,7 +97,7 @@ func (a *Archiver) tendSnapshotProofs(ctx context.Context, proof *archive.Proof,
 	all := append(selected(list, func(Snapshot) bool { return true }), described.Snapshots...)
 	oldest := a.status.Oldest // a.mu is not needed, because only the rounds write this field
 	if len(archive.WithoutExpired(proof.Differences, all, oldest)) < len(proof.Differences) {
-		a.changeProof(ctx, func(p *archive.Proof) { p.Differences = archive.WithoutExpired(p.Differences, all, oldest) })
+		a.changeProof(func(p *archive.Proof) { p.Differences = archive.WithoutExpired(p.Differences, all, oldest) })
 	}
 	due := a.unprovenSnapshots(list, proof)
 	if len(due) == 0 {
@@ -169,12 +150,12 @@ func (a *Archiver) proveSnapshot(ctx context.Context, s archive.Snapshot, all []
 	last := a.proving.wrongSnapshot.Swap(nil)
 	if len(c.Differing) > 0 {
 		a.proving.wrongSnapshot.Store(&wrongSnapshot{id: idOf(s), mending: archive.Mending{Ranges: c.Differing, Anew: last != nil}})
-		a.changeProof(ctx, func(p *archive.Proof) {
+		a.changeProof(func(p *archive.Proof) {
 			p.Differences = archive.WithDifference(p.Differences, archive.SnapshotDifference(s, c, now))
 		})
 		return ErrDiffers
 	}
-	a.changeProof(ctx, func(p *archive.Proof) {
+	a.changeProof(func(p *archive.Proof) {
 		p.Differences = archive.WithRepair(p.Differences, s.Name, s.Number, now)
 		p.Snapshots = append(slices.DeleteFunc(slices.Clone(p.Snapshots), func(taken int64) bool {
 			return !slices.ContainsFunc(all, func(s archive.Snapshot) bool { return idOf(s).time == taken })

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 func TestWrongBackupOfALostSnapshotIsReportedButNotAwaited(t *testing.T) {
@@ -15,7 +16,7 @@ func TestWrongBackupOfALostSnapshotIsReportedButNotAwaited(t *testing.T) {
 		snapshots := []Snapshot{{Snapshot: archive.Snapshot{Name: "s", Number: 5}, Lost: lost}}
 		proof := &client.Proof{Differences: withLosses([]client.Difference{{Snapshot: "s", Number: 5}}, snapshots)}
 		st := client.ArchiveStatus{Number: 9, Oldest: time.Unix(1, 0), Proof: proof}
-		if trouble := proof.Trouble("the backup"); st.HasAll(9) != lost || strings.Contains(trouble, "cannot be mended") != lost {
+		if trouble := wording.ProofTrouble(proof, "the backup"); st.HasAll(9) != lost || strings.Contains(trouble, "cannot be mended") != lost {
 			t.Errorf("lost %v: HasAll is %v, and the trouble is %q", lost, st.HasAll(9), trouble)
 		}
 	}

@@ -31,13 +31,10 @@ type Cluster struct {
 	Logger      *slog.Logger
 	Self        record.ServerID
 	Incarnation record.Incarnation
-	Boot        string // the id of the host's boot, or ""
 	// AskToPin calls Service.ServePin on other servers, until one succeeds.
 	AskToPin func(context.Context, PinRequest) error
-	// TellProof calls Service.HearProof on another server. It has a short timeout.
-	TellProof func(context.Context, record.ServerID, ProofNews)
 	// AskProgress calls Service.Progress on another server. It has a short timeout.
-	AskProgress func(ctx context.Context, server record.ServerID, volume record.VolumeID) (Progress, error)
+	AskProgress func(ctx context.Context, server record.ServerID, q ProgressRequest) (Progress, error)
 	Metadata    func() *directory.Metadata
 	// Publish adds entries to the directory, without waiting.
 	Publish func(...directory.Entry) error
@@ -101,9 +98,6 @@ func (r *removals) step(ctx context.Context) error {
 	}
 	if len(due) == 0 {
 		return nil
-	}
-	if err := r.service.CheckBoot(ctx, o); err != nil {
-		return unlessBooted(err)
 	}
 	defer r.publish()
 	stored, err := inventory.Stored(ctx, o.Store)
@@ -221,7 +215,6 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, metadata *direc
 	if err != nil {
 		return err
 	}
-	var unpinned error
 	_, err = a.Describe(ctx, func(stored *archive.Description) *archive.Description {
 		d := *cmp.Or(stored, &e.Description)
 		removed := r.removedAt(&d, v)
@@ -244,15 +237,9 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, metadata *direc
 		d.Removed = removed
 		d.Terms = log
 		d.Name, d.StateVersion.Naming, d.Server, d.Written = v.Name, v.Change, r.Self.String(), now
-		if r.options.Keep.Elsewhere {
-			unpinned = a.PinEndingShare(ctx, stored, &d, r.Logger)
-			if unpinned != nil {
-				return nil
-			}
-		}
 		return &d
 	})
-	return cmp.Or(err, unpinned)
+	return err
 }
 
 // removedAt returns the time of the removal that the description d should have, or zero if the volume exists.

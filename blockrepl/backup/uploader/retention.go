@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
 // Comes from: a job of its own, if the archive has the setting lock. Does: has the sending server keep the volume's
@@ -79,42 +77,16 @@ func (a *Archiver) retainShared(state archive.SharedState, plan *restore.Plan) {
 	}
 }
 
-// hasOldRetainer reports whether extending the locks may fall to a member of release 0.5.0, which would leave out those
-// of a clone's origin. A member that does not answer now is asked again at the clone's next check.
-func (a *Archiver) hasOldRetainer(ctx context.Context) bool {
-	r := a.v.Roster()
-	return a.o.Lock.For > 0 && r != nil && slices.ContainsFunc(r.Members, func(m roster.Member) bool {
-		if m.ID == a.host.Self || m.Role == roster.Witness {
-			return false
-		}
-		p, err := a.host.Service.cluster.AskProgress(ctx, m.ID, a.v.UUID())
-		return err == nil && !p.LocksShared
-	})
-}
-
-// retains reports whether extending the retention is this server's task. It is if the server is the first sender, or
-// has taken the sending over, or has uploaded an object without its lock.
-func (a *Archiver) retains(ctx context.Context) (bool, error) {
-	if a.leftOut() != "" || a.stored.Load() == nil {
-		return false, nil
-	}
-	status, err := a.v.StatusSoon(ctx)
-	if err != nil {
-		return false, err
-	}
-	rank, inSync := senderRank(&status, a.v.Suspect())
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return inSync && (a.status.Sends || firstSender(&status) == a.host.Self || rank == 0 || a.archive().UnlockedUpload() != nil), nil
+// retains reports whether extending the retention is this server's task. It is if the server is the sender, or has uploaded
+// an object without its lock.
+func (a *Archiver) retains() bool {
+	return a.leftOut() == "" && a.stored.Load() != nil && (a.isSender() || a.role.sender.Load() != nil && a.archive().UnlockedUpload() != nil)
 }
 
 func (a *Archiver) retainStep(ctx context.Context) error {
 	r := &a.retaining
 	planned := r.planned.Swap(nil)
-	retains, err := a.retains(ctx)
-	if err != nil {
-		return nil // the volume is busy or stopping, which is no failure of the lock; the next step asks again
-	}
+	retains := a.retains()
 	if retains && r.retainer.HasNewSharedBase(ctx, a.o.Store) {
 		r.wanted.Store(true)
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
-	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
@@ -35,12 +34,11 @@ type Service struct {
 	awaitingAnnounce sync.Map      // the record.VolumeID of each volume that waits to be added to the list of new volumes
 
 	cluster                  Cluster   // gives access to the rest of the cluster; set by Start
-	archivers                sync.Map  // record.VolumeID → *Archiver; added by Archiver.confirm
+	archivers                sync.Map  // record.VolumeID → *Archiver; added by Archiver.roleStep
 	heartbeatJob, listingJob *jobs.Job // store the server's heartbeat, and list the descriptions; see heartbeat.go
 	baseSlots                slotQueue // held while a round begins a base (full backup)
 	demandSlots              slotQueue // held by a round that has begun a demanded audit
 
-	twin   twinState
 	writer *heartbeatWriter // guarded by mu; see currentWriter
 
 	removalsJob   *jobs.Job // notes removed volumes in the archive; see removals.go
@@ -50,8 +48,7 @@ type Service struct {
 	toCount countRequests               // see count.go
 	sums    atomic.Pointer[projectSums] // see pause.go
 
-	mu                    sync.Mutex   // held while volumeHeartbeatsUntil is changed
-	volumeHeartbeatsUntil atomic.Int64 // until when standbys of 0.4.0 are assumed to need volume heartbeats, in Unix seconds
+	mu sync.Mutex // guards writer
 }
 
 // NewService returns the Service of one server, with the settings o. A nil o means no archive.
@@ -64,12 +61,7 @@ func NewService(o *Options) *Service {
 
 // Use replaces the archive's settings; nil stops the archiving. The volumes adopt the new settings within a second or
 // two.
-func (s *Service) Use(o *Options) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.volumeHeartbeatsUntil.Store(0) // each volume's new Archiver reads its last volume heartbeat, and sets this again
-	s.options.Store(o)
-}
+func (s *Service) Use(o *Options) { s.options.Store(o) }
 
 // Options returns the settings, or nil if the server has no archive.
 func (s *Service) Options() *Options { return s.options.Load() }
@@ -176,18 +168,6 @@ func (s *Switch) Close() {
 // Status returns this server's view of the volume's archive. It returns nil if this server neither sends the volume nor
 // is ready to take over the sending.
 func (s *Switch) Status() *client.ArchiveStatus {
-	st := s.report()
-	if s.host.Service.phase() == booted && st != nil && st.LeftOut == "" {
-		st.Failure = ErrBooted.Error()
-	}
-	if err := s.host.Service.Twin(); err != nil && st != nil && st.LeftOut == "" {
-		st.Twin = true
-		st.Failure = err.Error()
-	}
-	return st
-}
-
-func (s *Switch) report() *client.ArchiveStatus {
 	switch o := s.host.Service.Options(); {
 	case o == nil: // the former Archiver may exist until the next Tick
 		return nil
@@ -195,10 +175,7 @@ func (s *Switch) report() *client.ArchiveStatus {
 		return &client.ArchiveStatus{Archive: o.Store.String(), Unseen: true}
 	}
 	if a := s.now.Load(); a != nil {
-		st := a.report()
-		a.reportUnproven(st)
-		a.reportSharing(st)
-		return st
+		return a.report()
 	}
 	return nil
 }
@@ -231,12 +208,5 @@ func (s *Switch) CancelTrim() {
 // Covers reports whether the named snapshot can be restored from the archive, as far as this server knows.
 func (s *Switch) Covers(name string) bool {
 	a := s.now.Load()
-	if a == nil || a.stored.Load() == nil {
-		return false
-	}
-	snapshot, err := a.stored.Load().Snapshot(name)
-	timeline, _ := a.up.Timeline()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return err == nil && a.coverLocked(snapshot, timeline) != restore.Uncovered
+	return a != nil && slices.Contains(a.covered(), name)
 }

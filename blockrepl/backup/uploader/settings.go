@@ -11,7 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: the table [archive] of a server's configuration, or the cluster's archive setting. Does: defines the keys
@@ -30,11 +32,11 @@ type Settings struct {
 	Prune     string          `toml:"prune" help:"who deletes expired backups: servers, or elsewhere (blockrepl backup prune)"`
 	Lock      units.Duration  `toml:"lock" help:"object lock keeps each moment undeletable this long, such as 720h; 0s is off"`
 	LockMode  string          `toml:"lock_mode" help:"the mode of the object lock: compliance or governance"`
-	// KeepRemoved and CopyClones are nil unless they are set, so that Values has no key that release 0.5.0 does not know.
-	KeepRemoved *units.Retention `toml:"keep_removed" help:"all backups of a volume are deleted this long after its removal; 0s keeps them"`
-	CopyClones  *bool            `toml:"copy_clones" help:"true or false: whether a clone is uploaded even before its first write"`
-	// If OldStandbys is nil, the server guesses.
-	OldStandbys *bool `toml:"old_standbys" help:"true or false: whether clusters of release 0.4.0 use the archive too"`
+	// The remaining keys are nil unless they are set, and Values then leaves them out.
+	KeepRemoved *KeptFor `toml:"keep_removed" help:"all backups of a volume are deleted this long after its removal; 0s keeps them"`
+	CopyClones  *bool    `toml:"copy_clones" help:"true or false: whether a clone is uploaded even before its first write"`
+	// OldStandbys has no effect. Configuration files, stored settings and scripts of earlier releases set it.
+	OldStandbys *bool `toml:"old_standbys" help:"has no effect"`
 }
 
 // The values of Settings.Prune. "" means pruneOnServers.
@@ -68,7 +70,7 @@ func (s *Settings) Problems() (list []error) {
 		addf("archive: prune %q: want %s or %s", s.Prune, pruneOnServers, pruneElsewhere)
 	}
 	if d := time.Duration(s.Lock); d != 0 && (d < time.Minute || d > lockMax) {
-		addf("archive: lock %s: want 0, which locks nothing, or 1m to ten years", s.Lock)
+		addf("archive: lock %s: want 0, which locks nothing, or 1min to ten years", s.Lock)
 	}
 	if mode := s.retention().Mode; mode != objstore.Compliance && mode != objstore.Governance {
 		addf("archive: lock_mode %q: want %s or %s", s.LockMode, objstore.Compliance, objstore.Governance)
@@ -83,7 +85,7 @@ func (s *Settings) Problems() (list []error) {
 		addf("archive: keep %s: want 0, which keeps everything, or at least %s, the time between two bases (full backups)", s.Keep, s.Bases)
 	}
 	if d := s.keepRemoved(); d != 0 && d < time.Minute {
-		addf("archive: keep_removed %s: want 0, which keeps the backups of removed volumes, or 1m or more", s.KeepRemoved)
+		addf("archive: keep_removed %s: want 0, which keeps the backups of removed volumes, or 1min or more", *s.KeepRemoved)
 	}
 	if s.KeepBases < 1 {
 		addf("archive: keep_bases %d: want 1 or more", s.KeepBases)
@@ -92,7 +94,35 @@ func (s *Settings) Problems() (list []error) {
 }
 
 func (s *Settings) keepRemoved() time.Duration {
-	return time.Duration(*cmp.Or(s.KeepRemoved, new(units.Retention)))
+	var r units.Retention
+	if s.KeepRemoved == nil || s.Unclear() != nil || r.UnmarshalText([]byte(*s.KeepRemoved)) != nil {
+		return 0
+	}
+	return time.Duration(r)
+}
+
+// Unclear returns an error if keep_removed may mean minutes or months. A command refuses such a value. In a file, or
+// stored by an earlier release, it deletes nothing.
+func (s *Settings) Unclear() error {
+	if s.KeepRemoved == nil {
+		return nil
+	}
+	return CheckTimes(map[string]string{"keep_removed": string(*s.KeepRemoved)})
+}
+
+// KeptFor is a units.Retention in its standard spelling, or as it was written if that is unclear.
+type KeptFor string
+
+// UnmarshalText takes what a units.Retention takes.
+func (k *KeptFor) UnmarshalText(text []byte) error {
+	if parse.CheckKept(string(text)) != nil {
+		*k = KeptFor(text)
+		return nil
+	}
+	var r units.Retention
+	err := r.UnmarshalText(text)
+	*k = KeptFor(units.Unmistakable(r.String()))
+	return err
 }
 
 func (s *Settings) retention() objstore.Retention {
@@ -125,8 +155,8 @@ func (s *Settings) Options() (*Options, error) {
 		return nil, err
 	}
 	return &Options{Settings: *s, Store: store, Key: key, Every: time.Duration(s.Every), Bases: time.Duration(s.Bases),
-		Keep: retention.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Removed: s.keepRemoved(), Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(), OldStandbys: s.OldStandbys,
-		CopyClones: s.CopyClones}, nil
+		Keep: retention.Keep{Age: time.Duration(s.Keep), Count: s.KeepBases, Removed: s.keepRemoved(), Elsewhere: s.Prune == pruneElsewhere}, Lock: s.retention(),
+		CopyClones: s.CopyClones != nil && *s.CopyClones}, nil
 }
 
 // Probe tests that the archive can store, return, replace, list and delete objects with these settings. It returns
@@ -137,7 +167,7 @@ func (s *Settings) Probe(ctx context.Context) (notes []string, err error) {
 		return nil, err
 	}
 	if o == nil {
-		return []string{"there is no archive to try; to set one: blockrepl backup archive set URL"}, nil
+		return []string{"there is no archive to try; to set one: " + finding.Run("backup archive set", "URL").Text}, nil
 	}
 	warnings, err := o.Try(ctx)
 	if err != nil {

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 )
 
 // Comes from: the command `backup archive set`, and the cluster's directory. Does: converts between Settings and their
@@ -41,7 +43,20 @@ func (s *Settings) Values() map[string]string {
 			values[key.Name] = text
 		}
 	}
+	for _, name := range []string{"keep", "lock"} {
+		values[name] = units.Unmistakable(values[name])
+	}
 	return values
+}
+
+// CheckTimes refuses the typed values of keys after whose time backups can be deleted, if their "m" may mean months.
+func CheckTimes(values map[string]string) error {
+	for _, name := range []string{"keep", "keep_removed", "lock"} {
+		if err := parse.CheckKept(values[name]); err != nil {
+			return fmt.Errorf("archive: %s %q: %w", name, values[name], err)
+		}
+	}
+	return nil
 }
 
 // ParseSettings returns the default settings with the given keys changed. An empty value keeps the default. It checks
@@ -122,11 +137,11 @@ func (s *Settings) KeepsLessThan(was *Settings) bool {
 	return s.Prunes() && (!was.Prunes() || s.Keep < was.Keep || s.KeepBases < was.KeepBases)
 }
 
-// RemovedExpiry says which backups of removed volumes s deletes that the settings was have kept, or returns "".
+// RemovedExpiry names the backups of removed volumes that s deletes and the settings was have kept, or returns "".
 func (s *Settings) RemovedExpiry(was *Settings) string {
 	expires := func(s *Settings) bool { return s.keepRemoved() > 0 && s.Prune != pruneElsewhere }
 	if !expires(s) || expires(was) && was.keepRemoved() <= s.keepRemoved() {
 		return ""
 	}
-	return fmt.Sprintf("all backups and snapshots of the volumes that were removed, or given up as lost, more than %s ago are deleted", s.KeepRemoved)
+	return fmt.Sprintf("all backups and snapshots of the volumes that were removed, or given up as lost, more than %s ago", *s.KeepRemoved)
 }

@@ -24,6 +24,9 @@ func TestEveryKeyIsReadAlikeFromATableAndFromText(t *testing.T) {
 		if key.Name == "key" {
 			sample = [2]string{"/a", `"/a"`}
 		}
+		if key.Name == "keep" || key.Name == "keep_removed" || key.Name == "lock" {
+			sample = [2]string{"7min", `"420s"`}
+		}
 		want := DefaultSettings()
 		if _, err := toml.Decode(key.Name+" = "+sample[1], &want); err != nil {
 			t.Fatalf("%s: %v", key.Name, err)
@@ -54,7 +57,8 @@ func TestSecretsInThePlaceOfPathsAreRefusedAndNotQuoted(t *testing.T) {
 }
 
 func TestShorterKeepRemovedIsAnnounced(t *testing.T) {
-	for change, announced := range map[[2]string]bool{{"", "1h"}: true, {"2h", "1h"}: true, {"1h", "2h"}: false, {"1h", "0s"}: false, {"", ""}: false} {
+	for change, announced := range map[[2]string]bool{{"", "1h"}: true, {"2h", "1h"}: true, {"1h", "2h"}: false, {"1h", "0s"}: false, {"", ""}: false,
+		{"", "3min"}: true, {"", "3m"}: false} {
 		was, _ := ParseSettings(map[string]string{"keep_removed": change[0]})
 		next, _ := ParseSettings(map[string]string{"keep_removed": change[1]})
 		if text := next.RemovedExpiry(&was); (text != "") != announced {

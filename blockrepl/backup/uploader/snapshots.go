@@ -41,7 +41,6 @@ type snapshotWork struct {
 	checked time.Time        // when all snapshots were last checked; zero forces a check
 	against archive.BaseName // the volume's usable base at that check
 	listed  time.Time        // when the bases of snapshots were last listed
-	wanted  time.Time        // since when a snapshot has needed its own base; zero if none does
 
 	copying   *archive.Snapshot // the snapshot whose base is being made, or nil
 	copied    chan error        // delivers the result of that copy; capacity 1
@@ -65,14 +64,14 @@ func (a *Archiver) coverLocked(s archive.Snapshot, timeline archive.Timeline) re
 }
 
 // isOwnBaseDue reports whether a snapshot of this age needs its own base (full backup), because it is old or the records
-// before it will soon be pruned. The margin is for servers of 0.3.0, which prune without waiting for that base.
+// before it will soon be pruned. The margin keeps the pruning from having to wait for that base.
 func isOwnBaseDue(keep retention.Keep, age time.Duration) bool {
 	return age >= ownBaseAfter || keep.Age > 0 && age >= keep.Age-min(keep.Age/4, DefaultBases)
 }
 
 // tendSnapshots checks that the named snapshots are restorable whenever the volume's usable base has changed, which it
 // does at every pruning. It also starts a base for the next snapshot that needs its own.
-func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) error {
+func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time) error {
 	w := &a.snapshots
 	a.collectSnapshot(now)
 	usable, ok := a.usableBase()
@@ -92,15 +91,11 @@ func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) e
 	}
 	wanted := a.wantedSnapshots(list)
 	if len(wanted) == 0 {
-		w.wanted = time.Time{}
 		w.failed = nil
 		return nil
 	}
-	if w.wanted.IsZero() {
-		w.wanted = now
-	}
-	starts := !a.isPaused() && w.copying == nil && a.base.copy == nil && !now.Before(w.notBefore) && now.Sub(w.wanted) >= time.Duration(rank)*baseRetry
-	if starts && !w.listed.Equal(now) || now.Sub(w.listed) >= 2*describeEvery { // another server may have stored bases for these snapshots
+	starts := !a.isPaused() && w.copying == nil && a.base.copy == nil && !now.Before(w.notBefore)
+	if starts && !w.listed.Equal(now) { // a former sender may have stored bases for these snapshots
 		made, err := a.up.Archive.WithOwnBase(ctx, wanted)
 		if err == nil {
 			err = a.checkSnapshots(ctx, made, false)
@@ -109,10 +104,7 @@ func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) e
 			return err
 		}
 		w.listed = now
-		if left := a.wantedSnapshots(list); len(left) < len(wanted) {
-			w.wanted = now
-			wanted = left
-		}
+		wanted = a.wantedSnapshots(list)
 	}
 	if starts && len(wanted) > 0 {
 		// Rotate after a failure, so that an unreadable snapshot does not block the others.
@@ -181,7 +173,7 @@ func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list [
 		return
 	}
 	c := archive.SnapshotCopy{Snapshot: s, Server: a.host.Self.String(), VolumeName: a.v.Name(), History: a.up.History(),
-		Version1: a.hasOldReader(), Mending: a.proving.mendingOf(s)}
+		Mending: a.proving.mendingOf(s)}
 	for _, earlier := range list {
 		if earlier.Number < s.Number && !earlier.Lost && a.covers[idOf(earlier.Snapshot)] == restore.ByOwnBase {
 			c.Earlier = &earlier.Snapshot
@@ -270,7 +262,7 @@ func (a *Archiver) dropSnapshot() {
 func (a *Archiver) retention(ctx context.Context) retention.Keep {
 	keep, stored := a.o.Keep, a.stored.Load()
 	own, ok := a.own(ctx)
-	if !ok || stored == nil || a.host.Service.Twin() != nil { // prune nothing, because this server may not know all that is needed
+	if !ok || stored == nil || a.up.SuspectsFork() { // prune nothing, because this server may not know all that is needed
 		return retention.Keep{Elsewhere: keep.Elsewhere}
 	}
 	hopeless := selected(a.namedSnapshots(), func(s Snapshot) bool {
@@ -325,17 +317,17 @@ func (a *Archiver) remaining(ctx context.Context, list []archive.Snapshot) []arc
 	if a.host.PointInTime.IsStale(ctx, &all) {
 		return list
 	}
-	known := slices.Concat(all.Bookmarks, all.Missing)
+	known := slices.Concat(all.Snapshots, all.Missing)
 	return slices.DeleteFunc(list, func(s archive.Snapshot) bool { return !slices.ContainsFunc(known, isSnapshot(s)) })
 }
 
-func isSnapshot(s archive.Snapshot) func(client.Bookmark) bool {
-	return func(b client.Bookmark) bool { return b.Seq == uint64(s.Number) && b.Time.Equal(s.Time) }
+func isSnapshot(s archive.Snapshot) func(client.Snapshot) bool {
+	return func(b client.Snapshot) bool { return b.Seq == uint64(s.Number) && b.Time.Equal(s.Time) }
 }
 
 // openSnapshot opens a snapshot for reading, on this server or on another that has its content.
 func (a *Archiver) openSnapshot(ctx context.Context, s archive.Snapshot) (*pointintime.Reader, error) {
-	all := a.host.PointInTime.AllSnapshots(ctx).Bookmarks
+	all := a.host.PointInTime.AllSnapshots(ctx).Snapshots
 	i := slices.IndexFunc(all, isSnapshot(s))
 	if i < 0 {
 		return nil, errors.New("no server that answers has the snapshot's content")

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -29,7 +30,7 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	// the first committed record, because no round updates it until then. A witness that has an image is an example.
 	if !keepsRecords || a.v.State().Committed == 0 {
 		status, err := a.v.StatusSoon(ctx)
-		if _, ok := senderRank(&status, a.v.Suspect()); err != nil || !ok {
+		if err != nil || !maySend(&status) {
 			return nil
 		}
 	}
@@ -38,15 +39,93 @@ func (a *Archiver) report() *client.ArchiveStatus {
 		// after a standby's activation.
 		return &client.ArchiveStatus{Archive: a.o.Store.String(), Unseen: true}
 	}
-	used, _ := a.isUsed(ctx)
-	silent := a.host.Service.heartbeatFailure()
-	described := a.described(ctx, time.Now())
-	proof := a.proofStatus()
 	late := a.lag(time.Now())
+	var st *client.ArchiveStatus
+	if heard := a.role.heard.Load(); heard != nil {
+		st = a.heardStatus(heard)
+	} else {
+		st = a.ownStatus(ctx)
+		a.reportUnproven(st)
+		a.reportSharing(st)
+		a.reportFork(st)
+	}
+	used, _ := a.isUsed(ctx)
 	last := records{a}.Committed()
 	if log := a.v.Journal(); log != nil {
 		last = max(last, log.Last().Seq) // count uncommitted records too, because a slave learns of a commit later than the client does
 	}
+	used = used && !(st.Unused && st.HasAll(uint64(last))) // an image without holes seems used, but the sender's may show that it is not
+	st.Archive = a.o.Store.String()
+	st.Sends = a.isSender() && used
+	st.Failure = cmp.Or(st.Failure, a.host.Service.heartbeatFailure())
+	st.Unused = !used
+	st.Unseen = st.Unseen && used
+	st.LagRecords, st.LagSeconds = 0, 0
+	if used && uint64(last) > st.Number {
+		st.LagRecords = uint64(last) - st.Number
+		st.LagSeconds = late.Seconds()
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	st.Lock = a.lockStatusLocked(time.Now())
+	st.Tampering = a.tamperingLocked()
+	if !st.Sends { // only the sender prunes, and cluster-wide reports count each hold once
+		st.Unpruned = ""
+		st.Held = nil
+	}
+	return st
+}
+
+// heardStatus returns the status of another server that is or was the sender, with this server's own failures.
+func (a *Archiver) heardStatus(heard *Progress) *client.ArchiveStatus {
+	st := *heard.Status
+	outdated := a.stateVersion().IsAfter(heard.Version)
+	st.Unseen = st.Unseen || st.Unused || st.LeftOut != ""
+	st.LeftOut = ""
+	st.BehindGap = st.BehindGap || st.Bases > 0 && st.Number < uint64(a.v.LastBreak()) // the sender may not have known of the break
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if st.BaselessSeconds > 0 && !a.baselessSince.IsZero() {
+		st.BaselessSeconds = time.Since(a.baselessSince).Seconds()
+	}
+	if st.Description != nil {
+		d := *st.Description
+		if outdated {
+			d.Number = 0
+			a.outdatedSince = cmp.Or(a.outdatedSince, time.Now())
+		}
+		if !a.outdatedSince.IsZero() {
+			d.LagSeconds = time.Since(a.outdatedSince).Seconds()
+		}
+		st.Description = &d
+	}
+	st.Failures, st.Gaps, st.Gap = a.status.Failures, a.status.Gaps, a.status.Gap
+	if a.isSender() {
+		st.Failure = cmp.Or(a.status.Failure, a.describeFailure)
+	}
+	return &st
+}
+
+// adoptTimers continues the sender's timers, so that a change of the sender does not hide for how long something is missing.
+func (a *Archiver) adoptTimers(st *client.ArchiveStatus) {
+	since := func(seconds float64) time.Time {
+		if seconds == 0 {
+			return time.Time{}
+		}
+		return time.Now().Add(-time.Duration(seconds * float64(time.Second)))
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if st.BaselessSeconds > 0 || st.Has(st.Number) { // the sender reports 0 during each attempt at a base too
+		a.baselessSince = since(st.BaselessSeconds)
+	}
+	a.outdatedSince = since(cmp.Or(st.Description, new(client.DescriptionStatus)).LagSeconds)
+}
+
+// ownStatus returns what this server has itself seen in the store.
+func (a *Archiver) ownStatus(ctx context.Context) *client.ArchiveStatus {
+	described := a.described(ctx, time.Now())
+	proof := a.proofStatus()
 	timeline, seen := a.up.Timeline()
 	if !a.up.Agrees() { // the numbers of another history say nothing about this one
 		timeline = archive.Timeline{}
@@ -65,24 +144,12 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	}
 	st.Description = described
 	st.Proof = proof
-	st.Lock = a.lockStatusLocked(time.Now())
-	st.Tampering = a.tamperingLocked()
 	st.PrunedElsewhere = a.o.Keep.Elsewhere
-	if !st.Sends { // only the sender prunes, so the others' knowledge may be outdated
-		st.Unpruned = ""
-		st.Held = nil
-	}
-	st.Failure = cmp.Or(st.Failure, a.describeFailure, silent)
-	st.Archive = a.o.Store.String()
+	st.Failure = cmp.Or(st.Failure, a.describeFailure)
 	st.Number = uint64(end.Seq)
-	st.Unused = !used
-	st.Unseen = used && !seen
+	st.Unseen = !seen
 	if end.Seq != 0 {
 		st.Newest = time.Unix(0, end.Time).UTC()
-	}
-	if used && last > end.Seq {
-		st.LagRecords = uint64(last - end.Seq)
-		st.LagSeconds = late.Seconds()
 	}
 	if !a.baselessSince.IsZero() && (!a.makingBase || a.baseObstacle != "") {
 		st.BaselessSeconds = time.Since(a.baselessSince).Seconds()
@@ -98,7 +165,7 @@ func (a *Archiver) describe(j *client.Job) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	j.Obstacle = cmp.Or(j.Obstacle, a.status.Failure, a.baseObstacle)
-	if a.status.Sends && a.sharedState() == nil && committed > timeline.To.Seq {
+	if a.isSender() && a.used.Load() && a.sharedState() == nil && committed > timeline.To.Seq {
 		j.Detail = fmt.Sprintf("(records %d to %d)", timeline.To.Seq+1, committed)
 		j.Routine = false
 	}
@@ -113,6 +180,9 @@ func (a *Archiver) lag(now time.Time) time.Duration {
 	timeline, _ := a.up.Timeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if heard := a.role.heard.Load(); heard != nil {
+		return a.late.update(record.Seq(heard.Status.Number), records{a}.Committed(), now)
+	}
 	shared := a.sharedState()
 	if shared != nil {
 		timeline.To.Seq = shared.Last
@@ -181,7 +251,7 @@ func (s *Switch) Await(ctx context.Context, number uint64) error {
 		case st.Has(number):
 			return nil
 		case waited >= awaitMax+3*a.o.Every:
-			return fmt.Errorf("the current state is still not restorable after %v: %s", waited, cmp.Or(st.Failure, st.Proof.Trouble("the backup"), "the archive lacks records or a base (full backup)"))
+			return fmt.Errorf("the current state is still not restorable after %v: %s", waited, cmp.Or(st.Failure, wording.ProofTrouble(st.Proof, "the backup"), "the archive lacks records or a base (full backup)"))
 		case !clock.Sleep(ctx, tickEvery):
 			return ctx.Err()
 		}

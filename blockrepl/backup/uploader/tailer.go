@@ -9,8 +9,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -54,15 +52,6 @@ type Volume struct{ volume.Tailed }
 
 // Suspect reports whether a scrub found that the local image may be damaged.
 func (v Volume) Suspect() bool { return v.Scrubber.Finding().Suspect() }
-
-// MembersCan reports whether every connected member with a copy runs a release that has the capability.
-func (v Volume) MembersCan(c wire.Capability) bool {
-	r := v.Roster()
-	return r == nil || !slices.ContainsFunc(r.Members, func(m roster.Member) bool {
-		link := v.Host.Links.To(m.ID)
-		return m.Role != roster.Witness && link != nil && !link.Can(c)
-	})
-}
 
 // Restoring reports whether the job that owns the volume is an unfinished restore, and no client has written.
 func (v Volume) Restoring(ctx context.Context) bool {

@@ -78,14 +78,14 @@ func (a *Archiver) watchBases(ctx context.Context, listed []archive.BaseName, no
 // mayHaveMadeBase reports whether a server with a copy may have stored a base that a listing at the time since lacked.
 func (a *Archiver) mayHaveMadeBase(ctx context.Context, r *roster.Roster, since time.Time) bool {
 	mayHave := func(p Progress) bool { return p.NoBaseFor < time.Since(since)+storeDelayMax }
-	if mayHave(a.host.Service.Progress(a.v.UUID())) {
+	if mayHave(a.progress()) {
 		return true
 	}
 	return slices.ContainsFunc(r.Members, func(m roster.Member) bool {
 		if m.ID == a.host.Self || m.Role == roster.Witness {
 			return false
 		}
-		p, err := a.host.Service.cluster.AskProgress(ctx, m.ID, a.v.UUID())
+		p, err := a.host.Service.cluster.AskProgress(ctx, m.ID, ProgressRequest{Volume: a.v.UUID()})
 		return err != nil || mayHave(p)
 	})
 }

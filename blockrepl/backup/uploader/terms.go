@@ -17,16 +17,14 @@ import (
 // nil.
 func (a *Archiver) terms(own, stored *archive.Description) []terms.Event {
 	var log []terms.Event
-	// Start from the events last seen, because a server of 0.4.0 may have dropped them from stored.
+	// Start from the events last seen, because the store may have lost the description.
 	if known := a.stored.Load(); known != nil {
 		log = known.Terms
 	}
 	facts := own.Facts()
 	if stored != nil {
 		facts.Earlier = stored.Written
-		if len(log) == 0 || len(stored.Terms) > 0 {
-			log = terms.Merge(log, stored.Log())
-		}
+		log = terms.Merge(log, stored.Log())
 	}
 	if s := a.v.Standby(); s != nil && s.Yielded != 0 && own.Continues != nil && own.Continues.Successor {
 		facts.Origin[0].Yielded = time.Unix(0, s.Yielded)

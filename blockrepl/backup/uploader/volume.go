@@ -1,9 +1,8 @@
 // Package uploader sends a running volume to the archive: its committed records, periodic bases (full backups)
 // and its description. Package archive has the format and the stores.
 //
-// One in-sync server sends, and the servers do not negotiate which. The in-sync slave with the lowest ID goes
-// first and the master last. The others watch the archive and take over if it falls behind. Two concurrent
-// senders merely store some records twice.
+// One in-sync server sends. The master names it: the in-sync slave with the lowest ID first, the next one if that
+// reports a failure or does not answer, and itself last. Two concurrent senders merely store some records twice.
 //
 //	tailer.go             plugs into a volume
 //	peers.go              the calls between servers
@@ -11,7 +10,6 @@
 //	archiver.go           the rounds of uploading, and the order of senders
 //	sender.go             what the other servers learn from the sender
 //	heartbeat.go          the server's sign of life, for all its volumes
-//	volume_heartbeats.go  a sign of life for each volume, for standbys of release 0.4.0
 //	base.go               copies what has changed in the image when a base is due
 //	audit.go              checks that the newest state is restorable
 //	audit_demands.go      runs an audit for `backup wait`

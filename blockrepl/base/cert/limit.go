@@ -18,7 +18,7 @@ import (
 // sends no command; and it lacks the usage "client authentication", which the NBD ports demand.
 //
 // The door of a project has project=NAME in place of the patterns, and operator=yes if it may send an operator's
-// commands. Like every certificate that names projects, it begins with a URI that a server of 0.4.0 refuses.
+// commands. Like every certificate that names projects, it begins with an additional URI; see client.Holder.URLs.
 
 // HolderDoor is the role in the certificate of a limited door, a proxy that may open only some volumes.
 const HolderDoor = "door"

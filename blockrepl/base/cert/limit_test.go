@@ -35,7 +35,7 @@ func TestLimitMatchesWholeNames(t *testing.T) {
 }
 
 func TestLimitedCertificateOpensNoLinkAndNoNBDPortEvenAfterARenewal(t *testing.T) {
-	// The URIs are a stored format. A server of 0.4.0 reads only the first.
+	// The URIs are a stored format.
 	const refusedBy040 = "blockrepl://_needs-blockrepl-0.5/view/e "
 	for uris, limit := range map[string]Limit{
 		"blockrepl://lab/door/e?addr=w%3A1&volumes=web-%2A":                                      {Patterns: access.Patterns{"web-*"}},

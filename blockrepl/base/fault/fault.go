@@ -17,8 +17,8 @@ type Kind struct {
 	Status int
 	Code   string
 	// These fields are those of client.CommandError.
-	Permanent        bool
-	Next, LacksRight string
+	Permanent              bool
+	Next, LacksRight, Loss string
 }
 
 // Carrier is an error that knows its Kind.

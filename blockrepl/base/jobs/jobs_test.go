@@ -53,8 +53,7 @@ func (l *lab) step(name string, takes time.Duration, err error) Step {
 // want waits, and checks the steps since the last call.
 func (l *lab) want(after time.Duration, want string) {
 	l.t.Helper()
-	time.Sleep(after)
-	synctest.Wait()
+	synctest.Sleep(after)
 	l.stepsMu.Lock()
 	defer l.stepsMu.Unlock()
 	if got := strings.Join(l.steps, " "); got != want {

@@ -89,9 +89,18 @@ func (p period) parse(text string) (any, string, error) {
 	return int64(d / time.Second), warning, nil
 }
 
-func (period) format(value any) string {
+func (p period) format(value any) string {
 	const most = math.MaxInt64 / int64(time.Second)
-	return units.Period(time.Duration(max(-most, min(value.(int64), most))) * time.Second)
+	d := time.Duration(max(-most, min(value.(int64), most))) * time.Second
+	if p.mayBeMonths(d) {
+		return units.Unmistakable(units.Period(d))
+	}
+	return units.Period(d)
+}
+
+// mayBeMonths reports whether the option deletes data, and allows as many months as d has minutes.
+func (p period) mayBeMonths(d time.Duration) bool {
+	return p.retention && d/time.Minute <= p.most/(30*units.Day)
 }
 
 // size is the kind of option whose value is a number of bytes.

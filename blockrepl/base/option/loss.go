@@ -20,14 +20,14 @@ func (v Values) MayDelete() bool { return v[History] != "" || v.isOn(Snapshots) 
 
 // Loss describes the history and the snapshots that setting these options on a volume would delete at once. The text is
 // a noun phrase for a warning, or "" if nothing would be deleted. list holds the volume's snapshots.
-func (v Values) Loss(list *client.BookmarkList, now time.Time) string {
+func (v Values) Loss(list *client.VolumeSnapshots, now time.Time) string {
 	q := v.Set()
 	var parts []string
 	if q.HistorySeconds != nil {
 		parts = append(parts, historyLoss(*duration(q.HistorySeconds), list.History, now))
 	}
-	if q.Bookmarks != nil {
-		parts = append(parts, scheduleLoss(*q.Bookmarks, list.Bookmarks, now))
+	if q.Snapshots != nil {
+		parts = append(parts, scheduleLoss(*q.Snapshots, list.Snapshots, now))
 	}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), ", and ")
 }
@@ -54,7 +54,7 @@ func historyLoss(length time.Duration, histories map[string]client.HistoryStatus
 
 // scheduleLoss describes the snapshots that the new schedule text would remove, or returns "". It includes those that
 // must make way for the snapshots that the schedule takes at once.
-func scheduleLoss(text string, snapshots []client.Bookmark, now time.Time) string {
+func scheduleLoss(text string, snapshots []client.Snapshot, now time.Time) string {
 	wanted, _ := schedule.Parse(text) // the text is valid, because Values.Set skips invalid values
 	var list []schedule.Snapshot
 	for _, b := range snapshots {
@@ -72,4 +72,11 @@ func scheduleLoss(text string, snapshots []client.Bookmark, now time.Time) strin
 	default:
 		return fmt.Sprintf("%d scheduled snapshots (%s)", len(remove), units.Some(remove, lossNamesMax))
 	}
+}
+
+// SetOnNew is like Set, for a volume that nobody uses yet, and whose history therefore may go.
+func (v Values) SetOnNew() client.SetRequest {
+	q := v.Set()
+	q.AcceptLoss = true
+	return q
 }

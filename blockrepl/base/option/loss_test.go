@@ -11,11 +11,11 @@ import (
 func TestLossNamesWhatASettingDeletes(t *testing.T) {
 	now := time.Date(2026, 1, 6, 18, 0, 0, 0, time.UTC)
 	ago := func(hours time.Duration) time.Time { return now.Add(-hours * time.Hour) }
-	list := client.BookmarkList{History: map[string]client.HistoryStatus{
+	list := client.VolumeSnapshots{History: map[string]client.HistoryStatus{
 		"a": {WantedSeconds: 24 * 3600, Since: ago(2)}, "b": {WantedSeconds: 24 * 3600, Since: ago(5)}, "full": {WantedSeconds: 24 * 3600}}}
 	for day := 1; day <= 5; day++ { // today's is still due
 		at := time.Date(2026, 1, day, 0, 0, 0, 0, time.UTC)
-		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: at.Format("daily.20060102-150405"), Seq: uint64(day), Time: at, Held: day == 1})
+		list.Snapshots = append(list.Snapshots, client.Snapshot{Name: at.Format("daily.20060102-150405"), Seq: uint64(day), Time: at, Held: day == 1})
 	}
 	whole := "the whole history, which begins at " + client.FormatTime(ago(5))
 	for words, want := range map[string]string{

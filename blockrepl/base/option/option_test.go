@@ -34,7 +34,8 @@ func TestValuesAreReadAsPeopleTypeThem(t *testing.T) {
 		"snapshots=off":               {"bookmarks=OFF"},
 		"history=7d":                  {"history=1w", "history=7D", "history=168h", "history=7 days", "history=1 Week"},
 		"history=36h":                 {"history=1d12h", "history=1d 12h", "history=1.5d"},
-		"history=10m":                 {"history=10min", "history=600s"},
+		"history=10min":               {"history=10 minutes", "history=600s"},
+		"history=15m":                 {"history=15min"},
 		"history=off":                 {"history=0", "history=0d", "history=false"},
 		"scrub_every=30d":             {"scrub-every=1mo", "scrubEvery=1 month"},
 		"scrub_every=30m":             {"scrub_every=30min", "scrub_every=1800s"},
@@ -62,7 +63,6 @@ func TestValuesAreReadAsPeopleTypeThem(t *testing.T) {
 func TestSlipsAreReadLiterallyWithAWarning(t *testing.T) {
 	for word, want := range map[string]string{
 		"scrub_every=1m":    "scrub_every 1m: scrub_every=1m is read as 1 minute; for 1 month type 30d",
-		"history=12M":       "history 12m: history=12M is read as 12 minutes; for 12 months type 360d",
 		"bandwidth=100Mb":   "bandwidth 100000256B/s: bandwidth=100Mb is read as 100MB/s (95.4 MiB/s), in bytes; for bits type 100Mbit",
 		"bandwidth=1 Gib/s": "bandwidth 1GiB/s: bandwidth=1 Gib/s is read as 1 GiB/s (1 GiB/s), in bytes; for bits type 1Gibit",
 		"history=unlimited": "history 366d: history=unlimited is read as 366d, the longest time",
@@ -79,7 +79,7 @@ func TestSlipsAreReadLiterallyWithAWarning(t *testing.T) {
 
 func TestInvalidValuesAreRefusedByName(t *testing.T) {
 	for _, word := range strings.Fields(`iops= iops=9 iops=-5 iops=100000001 iops=20.000 iops=2,5k iops=20,00 bandwidth= bandwidth=512KiB bandwidth=100
-		bandwidth=2TiB bandwidth=1Mbit history= history=1 history=5m history=400d history=-1h history=day history=1d12 history=9999999999999y
+		bandwidth=2TiB bandwidth=1Mbit history= history=1 history=5m history=10m history=12M history=400d history=-1h history=day history=1d12 history=9999999999999y
 		heal_after=366d scrub_every=500ms snapshots= snapshots=daily snapshots=yearly:1 snapshots=daily:1,daily:2 snapshots=daily:501 copies=0 copies=8
 		tags= tags=a/b apart=zone,rack apart= servers= on_degraded=off follow=on follow=unlimited snapshots=unlimited keep=unlimited keep=0 keep=1MiB shared=perhaps image=disk.img label=` + "\x1b") {
 		name, _, _ := strings.Cut(word, "=")
@@ -157,7 +157,9 @@ func TestManualHasTheTable(t *testing.T) {
 		if o.Aliases != nil {
 			name += " (also `" + strings.Join(o.Aliases, "`, `") + "`)"
 		}
-		if o.Change != Never {
+		if Changeable(o) {
+			change = "`" + string(BySet) + "`"
+		} else if o.Change != Never {
 			change = "`" + string(o.Change) + "`"
 		}
 		table += "| " + strings.Join([]string{name, o.Help, o.Default, change}, " | ") + " |\n"
@@ -176,5 +178,18 @@ func TestManualHasTheTable(t *testing.T) {
 	}
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Bug: a volume with one copy that was restored with three kept suspend, which nobody had chosen.
+func TestDescriptionOmitsAPolicyThatNobodyChose(t *testing.T) {
+	byDefault := roster.Roster{Options: roster.Options{}.WithDefaultPolicy(1)}
+	if got := Described(&byDefault, false, 0)[OnDegraded]; got != "" {
+		t.Errorf("got %q, want none", got)
+	}
+	changed := byDefault // as a server of 0.6.0 changes the policy
+	changed.OnDegraded = roster.Continue
+	if got := Described(&changed, false, 0)[OnDegraded]; got != "continue" {
+		t.Errorf("got %q, want continue", got)
 	}
 }

@@ -91,7 +91,7 @@ func OfReport(r *client.SetReport) Values {
 	s := cmp.Or(r.Settings, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
 	return Of(&client.SetRequest{OnDegraded: r.OnDegraded, KeepBytes: r.KeepBytes, HistorySeconds: r.HistorySeconds, Label: &r.Label,
 		HealAfterSeconds: &p.HealAfterSeconds, Tags: &p.Tags, Apart: &p.Apart,
-		ScrubEverySeconds: &s.ScrubEverySeconds, Bookmarks: &s.Bookmarks, IOPS: &s.IOPS, BandwidthBytes: &s.BandwidthBytes, Follow: cmp.Or(s.Follow, Off),
+		ScrubEverySeconds: &s.ScrubEverySeconds, Snapshots: &s.Snapshots, IOPS: &s.IOPS, BandwidthBytes: &s.BandwidthBytes, Follow: cmp.Or(s.Follow, Off),
 		Backup: new(!s.NoBackup)})
 }
 
@@ -102,9 +102,20 @@ func Report(r *roster.Roster) client.SetReport {
 	if s := r.Settings; s.Chosen() != "" {
 		iops, bandwidth := s.Limits()
 		out.Settings = &client.Settings{IOPS: iops, BandwidthBytes: bandwidth,
-			ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeySnapshots), Follow: s.Follow().Stored(), NoBackup: s.NoBackup()}
+			ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Snapshots: s.Get(roster.KeySnapshots), Follow: s.Follow().Stored(), NoBackup: s.NoBackup()}
 	}
 	return out
+}
+
+// Described returns the options that a copy of the volume inherits from its roster. It omits a policy that nobody chose,
+// so that the copy's policy follows the copy's own members.
+func Described(r *roster.Roster, shared bool, historySeconds int64) Values {
+	report := Report(r)
+	report.HistorySeconds = &historySeconds
+	if r.ChosenPolicy() == 0 {
+		report.OnDegraded = ""
+	}
+	return OfReport(&report).With(Of(&client.CreateRequest{Shared: shared}))
 }
 
 // PlacementOf converts a roster's placement for a report. It returns nil if none of its options is set.
@@ -137,8 +148,8 @@ func (v Values) Stored() Stored {
 	if q.Label != nil {
 		s.Settings = s.Settings.WithText(roster.KeyLabel, *q.Label)
 	}
-	if q.Bookmarks != nil {
-		s.Settings = s.Settings.With(roster.KeySnapshots, *q.Bookmarks)
+	if q.Snapshots != nil {
+		s.Settings = s.Settings.With(roster.KeySnapshots, *q.Snapshots)
 	}
 	if q.Follow != "" { // setting follow also ends the effect of an earlier promotion
 		s.Settings = s.Settings.With(roster.KeyFollow, roster.Follow(q.Follow).Stored()).With(roster.KeyPromoted, "").With(roster.KeyFetched, "")

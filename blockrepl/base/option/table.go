@@ -99,7 +99,7 @@ var All = []*Option{{
 	Name: Async, Arg: "IDS", Default: "none", Change: ByMember, field: "async", kind: servers{},
 	Help: "The servers that hold an asynchronous copy, which writes never wait for.",
 }, {
-	Name: OnDegraded, Arg: "POLICY", Default: "majority where three servers vote, else suspend", Change: BySet, field: "on_degraded",
+	Name: OnDegraded, Arg: "POLICY", Default: "majority while three servers vote, else suspend", Change: BySet, field: "on_degraded",
 	kind: choice{"suspend", "continue", "majority"},
 	Help: "What happens when a server stops answering. suspend: writes wait for that server. continue: the master goes on writing without it. " +
 		"majority: writes go on while more than half of the volume's servers answer, and a dead master is replaced.",
@@ -173,8 +173,12 @@ type Filter func(*Option) bool
 // Any selects every option.
 func Any(*Option) bool { return true }
 
-// Settable selects the options that `volume set` changes.
+// Settable selects the options that `volume set` stores in a volume.
 func Settable(o *Option) bool { return o.Change == BySet }
+
+// Changeable selects the options that `volume set` accepts: those that it stores, and copies, which it turns into
+// changes of members.
+func Changeable(o *Option) bool { return Settable(o) || o.Name == Copies }
 
 // CheckSettable returns an error that says how the option changes, unless `volume set` changes it.
 func (o *Option) CheckSettable() error {
@@ -190,8 +194,7 @@ func (o *Option) CheckSettable() error {
 // IsLate selects the options that a clone, import or restore sets only after it has written the volume's content.
 func IsLate(o *Option) bool { return o.Late }
 
-// IsEarly selects the options that a clone, import or restore sets before it writes the volume's content. Servers of
-// release 0.3.0 accept all of them when a volume is created.
+// IsEarly selects the options that a clone, import or restore sets before it writes the volume's content.
 func IsEarly(o *Option) bool { return !o.Late }
 
 // Except selects all options but the named ones.

@@ -4,9 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
+	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 )
 
@@ -20,6 +21,9 @@ type Input struct {
 	// Warnings has an entry for each value that is valid but probably a mistake. The entry says how the value was
 	// understood.
 	Warnings []string
+	// Stored is set if the text comes from a file that an earlier release may have accepted. An "m" that may mean months
+	// is then read as minutes, with a warning.
+	Stored bool
 }
 
 // Add parses text as the value of the named option, and adds it to in.Values. An error includes the option's name.
@@ -36,6 +40,13 @@ func (in *Input) Add(name, text string) error {
 	if o.Name == Keep && err == nil && value.(int64) < KeepMin { // checked here and not in parse, because the admin API accepts less
 		err = fmt.Errorf("want at least %s", units.Exact(KeepMin))
 	}
+	if p, ok := o.kind.(period); ok && err == nil && p.mayBeMonths(time.Duration(value.(int64))*time.Second) {
+		if unclear := parse.CheckKept(text); unclear != nil && in.Stored {
+			warning = "minutes, although " + unclear.Error()
+		} else {
+			err = unclear
+		}
+	}
 	if err != nil {
 		return fmt.Errorf("%s %q: %w", o.Name, text, err)
 	}
@@ -44,12 +55,6 @@ func (in *Input) Add(name, text string) error {
 		in.Warnings = append(in.Warnings, fmt.Sprintf("%s=%s is read as %s", o.Name, text, warning))
 	}
 	return nil
-}
-
-// IsSlip reports whether the value typed for the named option is probably a mistake, that is, whether Warnings mentions
-// it.
-func (in *Input) IsSlip(name string) bool {
-	return slices.ContainsFunc(in.Warnings, func(warning string) bool { return strings.HasPrefix(warning, name+"=") })
 }
 
 // JoinLists rejoins the KEY=VALUE words that a shell has split after a comma, as in snapshots=hourly:24, daily:7.

@@ -3,6 +3,7 @@
 package parse
 
 import (
+	"fmt"
 	"math"
 	"regexp"
 	"slices"
@@ -61,6 +62,23 @@ func Duration(text string) (time.Duration, bool) {
 			return time.Duration(math.Round(sum)), true
 		}
 	}
+}
+
+var bareM = regexp.MustCompile(`^[\s+]*(\d*\.?\d+) *[mM]\s*$`)
+
+// monthsMax is the largest number that people give in months.
+const monthsMax = 24
+
+// CheckKept refuses a time after which data is deleted, if its "m" may mean months.
+func CheckKept(text string) error {
+	m := bareM.FindStringSubmatch(text)
+	if m == nil {
+		return nil
+	}
+	if n, _ := strconv.ParseFloat(m[1], 64); n == 0 || n > monthsMax {
+		return nil
+	}
+	return fmt.Errorf("m may mean minutes or months; type %[1]smin or %[1]smo", m[1])
 }
 
 // List splits a list at commas and white space.

@@ -25,3 +25,11 @@ func TestListSplitsAtCommasAndSpaces(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestKeptTimeMustTellMinutesFromMonths(t *testing.T) {
+	for text, refused := range map[string]bool{"3m": true, " 24 M": true, "1.5m": true, "30m": false, "0m": false, "3min": false, "3mo": false, "3m0s": false, "1h3m": false} {
+		if err := CheckKept(text); (err != nil) != refused {
+			t.Errorf("%q: got %v", text, err)
+		}
+	}
+}

@@ -43,7 +43,7 @@ func (r *Retention) UnmarshalText(text []byte) error {
 	return (*Duration)(r).UnmarshalText(text)
 }
 
-// MarshalText is the inverse of UnmarshalText. It writes neither words nor days, because 0.5.0 cannot read them.
+// MarshalText is the inverse of UnmarshalText. Like that of Duration, it writes neither words nor days.
 func (r Retention) MarshalText() ([]byte, error) { return Duration(r).MarshalText() }
 
 // String is like that of Duration.

@@ -2,7 +2,7 @@ package units
 
 import "testing"
 
-func TestRetentionIsWrittenAsOlderReleasesReadIt(t *testing.T) {
+func TestRetentionIsWrittenAsADuration(t *testing.T) {
 	for text, want := range map[string]string{"30d": "720h", "unlimited": "0s", "Off": "0s", "6M": "", "none": ""} {
 		r := Retention(1)
 		err := r.UnmarshalText([]byte(text))

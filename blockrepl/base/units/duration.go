@@ -1,6 +1,7 @@
 package units
 
 import (
+	"errors"
 	"strconv"
 	"strings"
 	"time"
@@ -11,12 +12,26 @@ import (
 // Day is 24 hours, whatever the calendar says.
 const Day = 24 * time.Hour
 
-// ParseDays is like parse.Duration, but rejects a duration below one second, and accepts "" and "unlimited" as 0.
-func ParseDays(text string) (time.Duration, bool) {
-	if d, ok := parse.Duration(text); ok && d >= time.Second {
-		return d, true
+// ParseKept parses how long something is kept. It takes a second or more, and "" and "unlimited" as 0.
+func ParseKept(text string) (time.Duration, error) {
+	if err := parse.CheckKept(text); err != nil {
+		return 0, err
 	}
-	return 0, text == "" || parse.MeansNoLimit(text)
+	if d, ok := parse.Duration(text); ok && d >= time.Second {
+		return d, nil
+	}
+	if text == "" || parse.MeansNoLimit(text) {
+		return 0, nil
+	}
+	return 0, errors.New("want a time such as 12h or 7d")
+}
+
+// Unmistakable spells out the minutes of a formatted time that parse.CheckKept would refuse.
+func Unmistakable(text string) string {
+	if parse.CheckKept(text) != nil {
+		return text + "in"
+	}
+	return text
 }
 
 // Period formats a duration as a user would type it: "10m", "24h", "7d". Zero is "off".

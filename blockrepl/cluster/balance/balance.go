@@ -76,7 +76,7 @@ func (k *Balancer) rebalanceIfDue(ctx context.Context) error {
 		return nil
 	}
 	if st := k.cluster.PollStatus(ctx); k.plan.now(now, allHealthy(&st)) {
-		k.spread(ctx, st.Moves())
+		k.spread(ctx, Moves(&st))
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func allHealthy(st *client.ClusterStatus) bool {
 func (k *Balancer) spread(ctx context.Context, moves []client.Move) {
 	for _, m := range moves {
 		bounded, cancel := context.WithTimeout(ctx, moveWait)
-		err := m.Carry(bounded, k.cluster.Promote)
+		err := Carry(bounded, m, k.cluster.Promote)
 		cancel()
 		if err != nil {
 			k.log.Warn("a master could not be moved, so the other masters stay as they are; `blockrepl server balance` would spread them", "err", err)

@@ -38,8 +38,7 @@ func newFake() *fake {
 func (f *fake) pass(d time.Duration) {
 	f.mu.Unlock()
 	defer f.mu.Lock()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (f *fake) View() (view directory.View) {

@@ -69,10 +69,11 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 	if err := c.Lifecycle.Available(ctx, o.Name); err != nil {
 		return o, err
 	}
-	some := o.WithDefaults(c.Host.DataDir)
+	some := o
 	if len(o.Servers) == 0 {
 		some.Servers = []record.ServerID{c.Host.ID}
 	}
+	some = some.WithDefaults(c.Host.DataDir)
 	if err := some.CheckNew(c.Host.Known()); err != nil {
 		return o, fmt.Errorf("%w: volume %q: %w", lifecycle.ErrBadRequest, o.Name, err)
 	}
@@ -81,9 +82,6 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 		return o, err
 	}
 	chooseFollow(&o, placed)
-	if o.OnDegraded == 0 {
-		o.OnDegraded = policyFor(&o)
-	}
 	o = o.WithDefaults(c.Host.DataDir)
 	e := c.Host.EntryOf(&o)
 	e.Placement = o.Placement
@@ -119,14 +117,6 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 // on such a name in a dry run without the check of space. It needs no more of the quota either.
 func (c *Creator) isPartlyRestored(name string) bool {
 	return strings.HasSuffix(name, client.PartialSuffix) || len(c.Lifecycle.Directory.Metadata().Holders(name+client.PartialSuffix)) > 0
-}
-
-// policyFor returns the default on_degraded policy.
-func policyFor(o *volume.Options) roster.OnDegraded {
-	if len(o.Servers)+len(o.Witnesses) >= 3 {
-		return roster.Majority
-	}
-	return roster.Suspend
 }
 
 const (

@@ -1,7 +1,6 @@
 package creation
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -13,7 +12,6 @@ import (
 // the only initial member, and the other members get the data by a resync.
 func (c *Creator) CreateRecovered(ctx context.Context, o volume.Options, noMajority bool) error {
 	chooseFollow(&o, false)
-	o.OnDegraded = cmp.Or(o.OnDegraded, policyFor(&o))
 	o = o.WithDefaults(c.Host.DataDir)
 	e := c.Host.EntryOf(&o)
 	e.Placement = o.Placement

@@ -47,6 +47,8 @@ type Directory struct {
 	opt             Options
 	metadata        atomic.Pointer[directory.Metadata] // replaced under mu
 	merged          atomic.Bool
+	informed        atomic.Bool
+	upgraded        atomic.Bool
 	spreader, saver *jobs.Job
 	file            file                // owned by saver
 	heard           chan struct{}       // closed when AwaitPeers may return
@@ -82,6 +84,7 @@ func Open(o Options) (*Directory, error) {
 	}
 	d.metadata.Store(metadata)
 	d.merged.Store(d.file.merged)
+	d.upgraded.Store(d.file.upgraded)
 	d.endStart = sync.OnceFunc(func() { close(d.heard) })
 	d.saver = o.Jobs.Add(jobs.Kind{Name: "save directory", Routine: true, Retry: jobs.Steady(o.PeerTimeout), Warn: "cannot save the directory; retrying"}, d.save)
 	d.spreader = o.Jobs.Add(jobs.Kind{Name: "spread directory", Routine: true}, d.spread)
@@ -111,6 +114,12 @@ func (d *Directory) Watch(wake func()) {
 // since its data directory was made or its file was damaged. Until then its metadata may lack any entry, and the server
 // counts toward no majority.
 func (d *Directory) Merged() bool { return d.merged.Load() }
+
+// Informed reports whether this server has fetched the directory from a majority since it started.
+func (d *Directory) Informed() bool { return d.informed.Load() }
+
+// Upgraded is directory.View.Upgraded, without the cost of a View.
+func (d *Directory) Upgraded() bool { return d.upgraded.Load() }
 
 // AwaitPeers waits until a server that has just started has fetched the directory from a majority, or has given up
 // waiting for its first links. It returns false if ctx ends first.
@@ -182,6 +191,9 @@ func (d *Directory) mergeLocked(entries []directory.Entry) []directory.Entry {
 		d.unwritten[e.Key()] = true
 		if e.Server != nil {
 			d.saver.Wake() // save at once: a server that lost its data learns from server entries which peers to wait for
+			if !d.Upgraded() {
+				d.spreader.Wake()
+			}
 		}
 	}
 	if d.pause > d.opt.PeerTimeout {

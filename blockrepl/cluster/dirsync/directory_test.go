@@ -45,7 +45,7 @@ type node struct {
 	jobs   *jobs.Runner
 	random atomic.Uint64                       // what Options.Rand returns
 	loses  atomic.Pointer[func(*Request) bool] // if set, it chooses the requests of this node that never arrive
-	old    atomic.Bool                         // like a server of 0.5.0, the node receives no entries of later kinds
+	deaf   atomic.Bool                         // the node receives no promises, so its digest never agrees
 }
 
 func inWorld(t *testing.T, n int, f func(*world)) {
@@ -135,7 +135,7 @@ func (n *node) Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, 
 }
 
 func (n *node) ignores(e directory.Entry) bool {
-	return n.old.Load() && e.Since() == directory.Since060
+	return n.deaf.Load() && directory.As[directory.Promise](e) != nil
 }
 
 func volume(id int, name string) directory.Entry {

@@ -1,13 +1,11 @@
 package dirsync
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"math"
@@ -17,15 +15,16 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/zeebo/xxh3"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
 
 // Comes from: changes to the directory's metadata. Does: appends them to the file DATA/directory, whose format is in
 // doc.go. Goes to: Open, at the server's next start.
 
+// The formats differ only in their number, which stores the gate of an upgrade: 0.6.0 refuses to start on format 2.
 const (
-	format    = 1
-	sumDigits = 16
+	formatBeforeGate = 1
+	format           = 2
 )
 
 // Path returns the path of the file in a data directory.
@@ -45,6 +44,8 @@ type file struct {
 	size   int64 // bytes; 0: the next write replaces the file
 	lines  int
 	merged bool
+	// upgraded is set if the file has the format behind the gate.
+	upgraded bool
 }
 
 // Read returns the metadata that a data directory stores, for use while its server is not running. Damaged lines are
@@ -62,6 +63,7 @@ func (f *file) load(log *slog.Logger) (*directory.Metadata, error) {
 			later = l.Format
 			return
 		}
+		f.upgraded = f.upgraded || l.Format == format
 		f.merged = f.merged || l.Merged
 		if l.Entry != (directory.Entry{}) {
 			entries = append(entries, l.Entry)
@@ -82,35 +84,23 @@ func (f *file) load(log *slog.Logger) (*directory.Metadata, error) {
 }
 
 // scan passes every intact line to each, and returns an error if any line is damaged.
-func (f *file) scan(each func(line)) (damage error) {
-	in, err := f.files.Open(f.path)
-	if err != nil {
-		return err
-	}
-	defer in.Close() // the error does not matter, because nothing was written
-	r := bufio.NewReaderSize(io.NewSectionReader(in, 0, math.MaxInt64), 4*directory.EntryBytesMax)
-	for {
-		b, err := r.ReadSlice('\n')
-		switch {
-		case errors.Is(err, io.EOF) && len(b) == 0:
-			return damage
-		case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull):
-			return err
-		}
-		f.size += int64(len(b))
+func (f *file) scan(each func(line)) error {
+	text, err := logfile.Read(f.files, f.path, 0, math.MaxInt64)
+	f.size = int64(len(text))
+	for row := range bytes.Lines(text) {
 		f.lines++
-		if l, ok := parseLine(b); ok {
+		if l, ok := parseLine(row); ok {
 			each(l)
-		} else if damage == nil {
-			damage = fmt.Errorf("line %d is unreadable", f.lines)
+		} else if err == nil {
+			err = fmt.Errorf("line %d is unreadable", f.lines)
 		}
 	}
+	return err
 }
 
-func parseLine(b []byte) (l line, ok bool) {
-	b, whole := bytes.CutSuffix(b, []byte("\n"))
-	sum, text, _ := bytes.Cut(b, []byte(" "))
-	ok = whole && string(sum) == fmt.Sprintf("%0*x", sumDigits, xxh3.Hash(text)) && json.Unmarshal(text, &l) == nil
+func parseLine(row []byte) (l line, ok bool) {
+	text, ok := logfile.XXH3Lines.Parse(row)
+	ok = ok && json.Unmarshal(text, &l) == nil
 	if ok && l == (line{}) {
 		ok = l.Entry.UnmarshalJSON(text) == nil && l.Entry.Check() == nil
 	}
@@ -122,26 +112,27 @@ func appendLine(b []byte, l line) []byte {
 	if l.Entry != (directory.Entry{}) {
 		content = l.Entry
 	}
-	text, err := json.Marshal(content)
-	if err != nil {
-		panic(fmt.Sprintf("blockrepl: bug: encode a line of the directory: %v", err))
-	}
-	return fmt.Appendf(b, "%0*x %s\n", sumDigits, xxh3.Hash(text), text)
+	return logfile.XXH3Lines.Append(b, datadir.CompactJSON(content))
 }
 
 // write makes t durable. Only the entries with the given keys have changed since the last call.
-func (f *file) write(t *directory.Metadata, keys map[directory.Key]bool, merged bool) (err error) {
+func (f *file) write(t *directory.Metadata, keys map[directory.Key]bool, merged, upgraded bool) (err error) {
 	if t.Len() == 0 {
 		return nil
 	}
 	var b []byte
 	var entries []directory.Entry
-	whole := f.size == 0 || f.lines > 2*t.Len()+outdatedMin
+	whole := f.size == 0 || upgraded != f.upgraded || f.lines > 2*t.Len()+outdatedMin
 	if whole {
 		f.size = 0
 		f.lines = 0
 		f.merged = false
-		b = appendLine(b, line{Format: format})
+		f.upgraded = upgraded
+		first := line{Format: formatBeforeGate}
+		if upgraded {
+			first.Format = format
+		}
+		b = appendLine(b, first)
 		entries = slices.Collect(t.All())
 	} else {
 		entries = entriesOf(t, keys)
@@ -155,7 +146,7 @@ func (f *file) write(t *directory.Metadata, keys map[directory.Key]bool, merged 
 	if whole {
 		err = atomicfile.Write(f.files, f.path, b)
 	} else if len(b) > 0 {
-		err = f.append(b)
+		err = logfile.Append(f.files, f.path, f.size, b)
 	}
 	f.size += int64(len(b))
 	f.lines += len(entries)
@@ -164,20 +155,6 @@ func (f *file) write(t *directory.Metadata, keys map[directory.Key]bool, merged 
 		f.size = 0 // rewrite the whole file next time: after a failed fsync, a later fsync may succeed without writing these pages
 	}
 	return err
-}
-
-func (f *file) append(b []byte) error {
-	out, err := f.files.Open(f.path)
-	if err != nil {
-		return err
-	}
-	if _, err = out.WriteAt(b, f.size); err == nil {
-		err = out.Sync()
-	}
-	if err = errors.Join(err, out.Close()); err != nil {
-		return fmt.Errorf("write %s: %w", f.path, err)
-	}
-	return nil
 }
 
 // save writes the changes to the file. Those that arrive during one write share the next.
@@ -190,7 +167,7 @@ func (d *Directory) save(context.Context) error {
 	d.unwritten = map[directory.Key]bool{}
 	d.flushed = nil
 	d.mu.Unlock()
-	err := d.file.write(metadata, keys, merged)
+	err := d.file.write(metadata, keys, merged, d.Upgraded())
 	for _, done := range flushed {
 		done <- err
 	}

@@ -89,7 +89,7 @@ func (r Register[T]) Promise(ctx context.Context, settings ...T) (*Round[T], err
 		if err != nil && !errors.Is(err, ErrOvertaken) {
 			return nil, AsRefusal(err)
 		}
-		// A server of 0.5.0 raises the version of some settings without a promise.
+		// A version that release 0.5.0 has stored may have no promise, and this server may have learned of it only now.
 		if err == nil && kind.Outranks(d.Metadata(), ballot, settings...) {
 			return &Round[T]{register: r, ballot: ballot, keys: keys}, nil
 		}

@@ -50,10 +50,10 @@ func TestStoredPromiseIsRead(t *testing.T) {
 	}
 }
 
-func TestExchangesStayRareWhileAServerOf050LacksThePromises(t *testing.T) {
+func TestExchangesStayRareWhileTheDigestsDiffer(t *testing.T) {
 	inWorld(t, 2, func(w *world) {
-		a, old := w.nodes[0], w.nodes[1]
-		old.old.Store(true)
+		a, deaf := w.nodes[0], w.nodes[1]
+		deaf.deaf.Store(true)
 		want, err := samples()["server"].change(a, 1, func() {})
 		w.must(err)
 		const longestPause = pauseTimeoutsMax * time.Second
@@ -61,11 +61,11 @@ func TestExchangesStayRareWhileAServerOf050LacksThePromises(t *testing.T) {
 		before := w.asked.Load()
 		time.Sleep(10 * longestPause)
 		// Each server begins one comparison in a pause, which takes three requests of its own and two of the peer's.
-		if got := w.asked.Load() - before; got > 2*11*5 || a.Metadata().Digest() == old.Metadata().Digest() {
+		if got := w.asked.Load() - before; got > 2*11*5 || a.Metadata().Digest() == deaf.Metadata().Digest() {
 			t.Errorf("%d requests in ten pauses, or the digests agree", got)
 		}
-		w.must(errors.Join(a.CatchUp(w.t.Context(), false), old.CatchUp(w.t.Context(), false)))
-		old.old.Store(false)
+		w.must(errors.Join(a.CatchUp(w.t.Context(), false), deaf.CatchUp(w.t.Context(), false)))
+		deaf.deaf.Store(false)
 		w.heal(want)
 	})
 }

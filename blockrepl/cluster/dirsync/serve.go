@@ -45,8 +45,7 @@ type Reply struct {
 	Digest  uint64                `json:"digest"`
 	Counts  bool                  `json:"counts,omitempty"` // the server counts toward a majority; see Directory.Merged
 	Door    bool                  `json:"door,omitempty"`
-	Cordons bool                  `json:"cordons,omitempty"` // always true, or a server of 0.4.0 warns that cordons are ignored
-	Taken   *directory.TakenError `json:"taken,omitempty"`   // why a claim was refused
+	Taken   *directory.TakenError `json:"taken,omitempty"` // why a claim was refused
 	Entries []directory.Entry     `json:"entries,omitempty"`
 	Next    int                   `json:"next,omitempty"` // the From of the next request; directory.Buckets at the end
 }
@@ -62,7 +61,6 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 	// Read Merged before the metadata, so that Counts never vouches for entries that were read before the merge.
 	r.Counts = d.Merged()
 	r.Door = d.opt.Door
-	r.Cordons = true
 	r.Taken = d.apply(from, q)
 	if r.Taken == nil && q.Durable {
 		if err := d.Flush(ctx); err != nil {

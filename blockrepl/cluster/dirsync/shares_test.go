@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -72,7 +71,7 @@ func TestStoredStateOfAShareIsRead(t *testing.T) {
 	if err := earlier.Epoch.UnmarshalText([]byte("1.a")); err != nil {
 		t.Fatal(err)
 	}
-	if _, changed := metadata.Merge(earlier.Entry()); len(changed) > 0 || earlier.Entry().Since() != directory.Since050 {
-		t.Errorf("the entry of an earlier master has won, or would be sent to 0.4.0")
+	if _, changed := metadata.Merge(earlier.Entry()); len(changed) > 0 {
+		t.Errorf("the entry of an earlier master has won")
 	}
 }

@@ -74,7 +74,12 @@ func (d *Directory) spread(context.Context) error {
 		d.startEnds, d.turn = now+min(firstLinksWait, d.opt.PeerTimeout), d.opt.Rand()>>1
 	}
 	starting := now < d.startEnds
-	if merged := (starting || !d.Merged()) && d.noteMergedLocked(); merged || !starting {
+	merged := (starting || !d.Informed() || !d.Upgraded()) && d.noteMergedLocked()
+	if merged {
+		d.informed.Store(true)
+		d.noteUpgradedLocked()
+	}
+	if merged || !starting {
 		d.endStart()
 	} else {
 		d.spreader.WakeIn(d.startEnds - now)
@@ -116,6 +121,17 @@ func (d *Directory) noteMergedLocked() bool {
 	d.announceLocked()
 	d.saver.Wake() // save at once, because after a crash the peers that it fetched from may be down
 	return true
+}
+
+// noteUpgradedLocked opens the gate of an upgrade if no server is behind. The server must have fetched the directory
+// from a majority, because the others may have gone back to the previous release while it was down.
+func (d *Directory) noteUpgradedLocked() {
+	if d.Upgraded() || len(d.View().Behind()) > 0 {
+		return
+	}
+	d.upgraded.Store(true)
+	d.announceLocked()
+	d.saver.Wake()
 }
 
 func (d *Directory) sourceLocked(id record.ServerID) directory.Source {

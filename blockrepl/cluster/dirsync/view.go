@@ -33,10 +33,11 @@ func (d *Directory) Sees(id record.ServerID) directory.Seen { return d.see(d.Met
 
 func (d *Directory) see(t *directory.Metadata, id record.ServerID) directory.Seen {
 	if id == d.opt.ID {
-		return directory.Seen{ID: id, Self: true, Votes: !d.opt.Door, Door: d.opt.Door}
+		return directory.Seen{ID: id, Self: true, Votes: !d.opt.Door, Door: d.opt.Door, Upgraded: d.Upgraded()}
 	}
 	s, known := t.Server(id)
-	return directory.Seen{ID: id, Link: d.opt.Host.Link(id), Votes: !known || s.Votes(), Door: s.Door}
+	link := d.opt.Host.Link(id)
+	return directory.Seen{ID: id, Link: link, Votes: !known || s.Votes(), Door: s.Door, Behind: s.IsBehind(link)}
 }
 
 // Voters returns the servers that count toward a majority, this one included unless it is a door.

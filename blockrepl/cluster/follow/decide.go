@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
@@ -115,7 +116,7 @@ func (m *memory) decide(f *facts) step {
 	var s step
 	switch {
 	case p.master == f.status.Self && w.gen != 0 && w.host() != p.master:
-		s.why = fmt.Sprintf("the operator promoted %s; to follow the writer again: blockrepl volume set %s follow=%s", p.master, f.name, r.Settings.Follow())
+		s.why = fmt.Sprintf("the operator promoted %s; to follow the writer again: %v", p.master, finding.Run("volume set", f.name, "follow="+string(r.Settings.Follow())))
 		m.candidate = record.ServerID{}
 	case !p.master.IsZero():
 		s = m.lead(f, p.master, MasterAfter, "the operator promoted it")
@@ -290,7 +291,7 @@ func (m *memory) copy(f *facts, p promotion) step {
 	var obstacle string
 	switch {
 	case m.requested != host && slices.Contains(r.Evicted, host) && slices.ContainsFunc(fetchedIn(r.Settings, f.wall), entryOf(host)):
-		obstacle = "a copy has moved to the writer's server and away again within a day; to allow another: blockrepl volume set " + f.name + " follow=copy"
+		obstacle = "a copy has moved to the writer's server and away again within a day; to allow another: " + finding.Run("volume set", f.name, "follow=copy").Text
 	case f.status.State != health.Healthy:
 		obstacle = "the volume is " + string(f.status.State)
 	case f.status.Changing || r.Move.Cause != 0:

@@ -136,7 +136,7 @@ func TestMoveIsListedWithItsCountdownAndThenItsProgress(t *testing.T) {
 	s.status.Peers = append(s.status.Peers, replica.PeerStatus{Server: id("d"), Role: roster.Copy, State: health.Resync})
 	s.reply.Resyncs = &Resyncs{Offsets: map[record.VolumeID]int64{s.ID(): 40}, Left: map[record.VolumeID]float64{s.ID(): 7}}
 	s.run(time.Second, time.Second)
-	if j := listed(); j.State != client.JobRunning || j.Progress() != "40 %" || j.LeftSeconds != 7 || j.Detail != "from c to d (heal)" {
+	if j := listed(); j.State != client.JobRunning || j.TotalBytes == 0 || 100*j.DoneBytes/j.TotalBytes != 40 || j.LeftSeconds != 7 || j.Detail != "from c to d (heal)" {
 		t.Errorf("got %+v, want 40 %% of the move to d", j)
 	}
 }
@@ -205,7 +205,7 @@ func TestCopyIsSparedWhileItsResyncAdvances(t *testing.T) {
 		}
 		return d
 	}
-	s.run(5*time.Hour, time.Hour) // it runs an older version, and cannot tell
+	s.run(5*time.Hour, time.Hour) // it reports no progress
 	s.want(advance(10), Block, 0)
 	s.want(s.run(time.Minute, time.Second), Wait, 2*time.Minute)
 	s.want(s.run(2*time.Minute, time.Second), Start, 0)

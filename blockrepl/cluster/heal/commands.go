@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -42,9 +43,11 @@ func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[
 	all.Volumes = replies[q.Member].Volumes
 	all.Orphans = replies[q.Member].Orphans
 	all.Copying = map[string]int64{}
+	all.Former = map[string]int64{}
 	masters = map[record.VolumeID]record.ServerID{}
 	for id, r := range replies {
 		maps.Copy(all.Copying, r.Copying)
+		maps.Copy(all.Former, r.Former)
 		all.Local = append(all.Local, r.Local...)
 		for _, v := range r.Led {
 			if masters[v.ID].IsZero() { // keep the first report, because during a handover two servers may report the volume
@@ -115,12 +118,12 @@ func (r *Report) unled(server string) []client.CopyMove {
 		if !r.Volumes[name] {
 			m.State = client.MoveBlocked
 			m.Reason = "its master does not answer"
-			m.Next = "blockrepl status " + name
+			m.Next = finding.Run("status", name).Text
 		}
 		if slices.Contains(r.Orphans, name) {
 			m.State = client.MoveBlocked
 			m.Reason = "the copy has moved, but no server leads the volume now"
-			m.Next = fmt.Sprintf("start the volume's servers; if you have removed the volume: blockrepl volume remove %s --copy %s", name, server)
+			m.Next = fmt.Sprintf("start the volume's servers; if you have removed the volume: %v", finding.Run("volume remove", name, "--copy", server))
 		}
 		if !slices.ContainsFunc(r.Led, func(v Led) bool { return v.Name == name }) {
 			list = append(list, m)
@@ -138,7 +141,7 @@ func (h *Healer) Drain(ctx context.Context, q client.DrainRequest) (out client.M
 	case err != nil:
 		return out, err
 	case !link.Linked():
-		return out, fault.Because(client.CauseUnavailable, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl server heal %[1]s --all-volumes`", id))
+		return out, fault.Because(client.CauseUnavailable, finding.Errorf("server %s is away: start it first; if it is gone for good, type `%v`", id, finding.Run("server heal", id.String(), "--all-volumes")))
 	case q.DryRun && q.Undo:
 		return out, nil
 	case !q.DryRun:
@@ -187,7 +190,7 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 			return out, err
 		}
 		if link.Linked() {
-			return out, fault.Because(client.CauseState, fmt.Errorf("server %s is running; to move its volumes away, type `blockrepl server drain %[1]s`", id))
+			return out, fault.Because(client.CauseState, finding.Errorf("server %s is running; to move its volumes away, type `%v`", id, finding.Run("server drain", id.String())))
 		}
 		commands[id] = command
 	}
@@ -247,7 +250,13 @@ func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func
 		volumes = append(volumes, v.Volume)
 		ids[v.Name] = v.ID
 	}
-	out := client.MoveReport{Moves: planned(placement.Level(h.PollLoads(ctx), volumes), roster.Balance), Silent: silent}
+	servers := h.PollLoads(ctx)
+	for _, s := range servers {
+		for i := range s.Disks {
+			s.Disks[i].FormerBytes = all.Former[s.ID+"/"+s.Disks[i].Name]
+		}
+	}
+	out := client.MoveReport{Moves: planned(placement.Level(servers, volumes), roster.Balance), Silent: silent}
 	for i := 0; i < len(out.Moves) && !q.DryRun; i++ {
 		m := &out.Moves[i]
 		id := ids[m.Volume]

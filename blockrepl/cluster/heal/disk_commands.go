@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
@@ -27,7 +28,7 @@ func (h *Healer) askDisk(ctx context.Context, server string, rt relay.Route[Disk
 	case link.Door:
 		return id, r, fmt.Errorf("%w: server %s is only a door (proxy), and has no disks", lifecycle.ErrNotFound, id)
 	case !link.Linked():
-		return id, r, fault.Because(client.CauseUnavailable, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl server heal %[1]s --all-volumes`", id))
+		return id, r, fault.Because(client.CauseUnavailable, finding.Errorf("server %s is away: start it first; if it is gone for good, type `%v`", id, finding.Run("server heal", id.String(), "--all-volumes")))
 	}
 	r, err = ask(ctx, h, rt, id, q)
 	return id, r, err
@@ -83,7 +84,7 @@ func (h *Healer) diskMoves(ctx context.Context, server, name string) (out client
 		m := &out.Moves[i]
 		m.State = client.MoveBlocked
 		m.Reason = "the disk is not being drained"
-		m.Next = "blockrepl disk drain " + server + "/" + name
+		m.Next = finding.Run("disk drain", server+"/"+name).Text
 	}
 	return out, nil
 }
@@ -104,7 +105,7 @@ func (r *DiskReport) moves(server record.ServerID, all *Report, elsewhere []clie
 		case c.Obstacle == "":
 		case i < 0 && all.Volumes != nil:
 			m.Reason = "it is a former copy; " + m.Reason
-			m.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", c.Volume, server)
+			m.Next = finding.Run("volume remove", c.Volume, "--copy", server.String()).Text
 		case i >= 0:
 			m = elsewhere[i]
 			if m.From == server.String() {
@@ -118,7 +119,7 @@ func (r *DiskReport) moves(server record.ServerID, all *Report, elsewhere []clie
 	}
 	for _, name := range r.Strays {
 		m := localMove(server, relocate.Status{Volume: name, From: r.Name, Obstacle: "no running volume uses this image"})
-		m.Next = "wait if a clone is being made; otherwise see: blockrepl status"
+		m.Next = "wait if a clone is being made; otherwise see: " + finding.Run("status").Text
 		list = append(list, m)
 	}
 	slices.SortFunc(list, func(a, b client.CopyMove) int { return cmp.Compare(a.Volume, b.Volume) })

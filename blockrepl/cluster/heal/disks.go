@@ -9,14 +9,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a disk of this server that is being drained, and the operator's plan to balance the disks. Does: moves
-// copies between this server's disks, using package relocate. Goes to: the masters, to which it announces the copies
+// Comes from: a disk of this server that is crowded or being drained, and the operator's plan to balance the disks. Does:
+// moves copies between this server's disks, using package relocate. Goes to: the masters, to which it announces the copies
 // that fit on no other disk. The masters move those copies to other servers, as for a draining server.
 
 // Storage is the disks of a Healer's server.
@@ -26,6 +27,10 @@ type Storage interface {
 	Load(volume record.VolumeID) (load placement.Load, unfit string)
 	// UnservedNames names the volumes that are on disk but not running.
 	UnservedNames() []string
+	// Several reports whether the server has disks besides its data directory. It does not block.
+	Several() bool
+	// FormerBytes returns the space that the former copies take, by SERVER/DISK.
+	FormerBytes() map[string]int64
 	// Draining returns the disks that are being drained. It does not block.
 	Draining() []string
 	// Tags returns the tags that any disk has, sorted. It does not block.
@@ -42,15 +47,12 @@ type Storage interface {
 	Families(ids []record.VolumeID) map[record.VolumeID]relocate.Family
 	// Prepare creates a blank image for a running copy on another disk.
 	Prepare(ctx context.Context, volume record.VolumeID, disk string) (relocate.Target, error)
-	// Logs returns where the copies have their logs, and where those belong once the server is upgraded.
+	// Logs returns where the copies have their logs, and where those belong.
 	Logs() []Log
 	// LogBytes returns the size of a log and its old contents.
 	LogBytes(Log) int64
 	// MoveLog moves a copy's log to the store of a disk.
 	MoveLog(ctx context.Context, volume record.VolumeID, disk string, p relocate.Progress) error
-	// HeldBack reports whether all logs stay in the data directory, as in release 0.5.0. Upgrade durably ends that.
-	HeldBack() bool
-	Upgrade() error
 }
 
 // Image is the data of a volume on a disk.
@@ -75,12 +77,14 @@ type DiskReport struct {
 	Copies   []relocate.Status   `json:"copies,omitempty"`
 	Kept     []client.KeptVolume `json:"kept,omitempty"`
 	Strays   []string            `json:"strays,omitempty"`
-	Upgrades []client.CopyMove   `json:"upgrades,omitempty"` // the answer to upgradeRoute
 }
 
 // moveLocally drives the moves between this server's disks, and announces to the peers which copies fit on no other
 // disk.
 func (h *Healer) moveLocally(ctx context.Context) error {
+	if h.Storage.Several() {
+		h.mover.Relieve(ctx)
+	}
 	if h.mover.Round(ctx, h.MovesPerServer()) {
 		h.diskJob.Pause(h.PeerTimeout / activeParts)
 	}
@@ -140,7 +144,7 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 		families = h.Storage.Families(ids)
 	}
 	logBytes := map[record.VolumeID]int64{}
-	for _, l := range h.logs() {
+	for _, l := range h.Storage.Logs() {
 		if _, ok := known[l.ID]; ok {
 			logBytes[l.ID] = h.Storage.LogBytes(l)
 		}
@@ -167,7 +171,7 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 func (h *Healer) findDisk(name string) (DiskReport, error) {
 	// The default disk is not listed while it is unused.
 	if placement.FindDisk(h.Reservations.Forecast(record.VolumeID{}).Disks(), name) == nil && name != placement.DefaultDisk {
-		return DiskReport{}, fmt.Errorf("%w: server %s has no disk %q; see `blockrepl disk list`", lifecycle.ErrNotFound, h.ID, name)
+		return DiskReport{}, finding.Errorf("%w: server %s has no disk %q; see `%v`", lifecycle.ErrNotFound, h.ID, name, finding.Run("disk list"))
 	}
 	return DiskReport{Name: name, Draining: slices.Contains(h.Storage.Draining(), name)}, nil
 }
@@ -232,7 +236,7 @@ func (h moverHost) Copies(ctx context.Context, disks []string) []relocate.Copy {
 	return h.copies(ctx, func(im Image) bool { return slices.Contains(disks, im.Disk) })
 }
 
-func (h moverHost) Logs() []relocate.Copy { return h.logCopies(h.logs()) }
+func (h moverHost) Logs() []relocate.Copy { return h.logCopies(h.Storage.Logs()) }
 
 func (h moverHost) MoveLog(ctx context.Context, c relocate.Copy, p relocate.Progress) error {
 	h.Logger.Info("moving a copy's log and snapshots to another disk", "volume", c.Name, "from", c.Disk, "to", c.LogTo, "bytes", c.DataBytes)

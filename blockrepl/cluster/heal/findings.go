@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -28,8 +29,8 @@ func (o *observed) unsettled(ctx context.Context) string {
 	}
 	found, err := o.Findings(ctx, r)
 	if len(found) > 0 {
-		return fmt.Sprintf("verify found a difference on %s, which must be repaired first (blockrepl status %s)",
-			roster.Names(slices.SortedFunc(maps.Keys(found), record.ServerID.Compare)), o.Name())
+		return fmt.Sprintf("verify found a difference on %s, which must be repaired first (%v)",
+			roster.Names(slices.SortedFunc(maps.Keys(found), record.ServerID.Compare)), finding.Run("status", o.Name()))
 	}
 	if err != nil {
 		return err.Error()

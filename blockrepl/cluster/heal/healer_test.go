@@ -53,7 +53,9 @@ type noStorage struct{ Storage }
 func (noStorage) Load(record.VolumeID) (l placement.Load, unfit string) { return l, "" }
 func (noStorage) UnservedNames() []string                               { return nil }
 
-func (noStorage) HeldBack() bool     { return false }
+func (noStorage) FormerBytes() map[string]int64 { return nil }
+
+func (noStorage) Several() bool      { return false }
 func (noStorage) Logs() []Log        { return nil }
 func (noStorage) Draining() []string { return nil }
 func (noStorage) Tags() []string     { return nil }

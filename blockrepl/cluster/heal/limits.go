@@ -15,8 +15,8 @@ const (
 	outageWindow = 10 * time.Minute
 	// failedGrace caps heal_after for a failed disk. It is not zero because a device may appear late at boot.
 	failedGrace = 5 * time.Minute
-	// sparedGrace caps heal_after if a volume has one copy because a resync waits for a snapshot. A new copy on another
-	// server costs no snapshot, so it must begin before package transfer ends that wait.
+	// sparedGrace caps heal_after if a volume has one copy because a resync waits for a snapshot. That wait may
+	// never end, and a new copy on another server costs no snapshot.
 	sparedGrace = 3 * time.Minute
 	// patienceMax caps how long an absent member may make no progress, whether it is an old or a new one. Three
 	// new members can fail in turn, and the volume still heals within ten minutes of heal_after. Only a longer

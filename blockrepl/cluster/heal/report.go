@@ -41,6 +41,8 @@ type Report struct {
 	Local []client.CopyMove `json:"local,omitempty"`
 	// Disks holds the disk of each of the server's copies, for Query.Plan.
 	Disks map[record.VolumeID]string `json:"disks,omitempty"`
+	// Former holds the bytes of the former copies on each SERVER/DISK, for Query.Plan.
+	Former map[string]int64 `json:"former,omitempty"`
 }
 
 // Led is a volume as its master reports it.
@@ -85,7 +87,7 @@ func copyMove(volume string, m roster.Move, state client.MoveState) *client.Copy
 func advise(m *client.CopyMove, next client.Advice) {
 	if next.Text != "" {
 		m.Next = next.Text
-		m.Advice = &next
+		m.Advice = next
 	}
 }
 
@@ -184,9 +186,10 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 			r.Local = append(r.Local, localMove(h.ID, st))
 		}
 	}
-	r.Local = append(r.Local, h.logMoves(h.logs())...)
+	r.Local = append(r.Local, h.logMoves()...)
 	if q.Plan {
 		r.Disks = h.diskOfEach()
+		r.Former = h.Storage.FormerBytes()
 	}
 	if q.Member != h.ID {
 		return r

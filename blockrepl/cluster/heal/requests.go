@@ -26,7 +26,6 @@ var (
 	diskRoute      = route[DiskRequest, DiskReport]("disk")
 	drainDiskRoute = route[DiskRequest, DiskReport]("drain-disk")
 	relocateRoute  = route[DiskRequest, DiskReport]("relocate")
-	upgradeRoute   = route[DiskRequest, DiskReport]("upgrade-disks")
 )
 
 func (h *Healer) serveRoutes() {
@@ -45,7 +44,6 @@ func (h *Healer) serveRoutes() {
 	diskRoute.Serve(h.Relay, h.listDisk)
 	drainDiskRoute.Serve(h.Relay, h.serveDrainDisk)
 	relocateRoute.Serve(h.Relay, h.relocateTo)
-	upgradeRoute.Serve(h.Relay, h.serveUpgrade)
 }
 
 // locked returns a handler that runs f under h.mu. f must not block.

@@ -229,7 +229,7 @@ func (h *Healer) reserveResyncsLocked(volumes []observed) {
 		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || !p.reachable() {
 			continue
 		}
-		if self, member := o.status.Config.Member(h.ID); member && self.Role != roster.Witness && !reserved()[o.ID()].Data {
+		if self, member := o.status.Config.Member(h.ID); member && self.Role != roster.Witness && reserved()[o.ID()].DataBytes == 0 {
 			unreserved[o.ID()], masters = true, append(masters, master)
 		}
 	}

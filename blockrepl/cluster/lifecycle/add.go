@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -92,7 +93,7 @@ func (l *Volumes) vetFormerCopy(ctx context.Context, id record.VolumeID) error {
 	case at.Lost:
 		return l.discardHere(ctx, &kept)
 	case at.Err != nil:
-		return fmt.Errorf("%w: this server's former copy of the volume cannot be used, since %w; repair the disk, or type `blockrepl volume remove %s --copy %s`", ErrInUse, at.Err, kept.Aside(kept.Name), l.ID)
+		return finding.Errorf("%w: this server's former copy of the volume cannot be used, since %w; repair the disk, or type `%v`", ErrInUse, at.Err, finding.Run("volume remove", kept.Aside(kept.Name), "--copy", l.ID.String()))
 	case disk.Draining && l.mayDiscard(ctx, &kept, true) == nil: // otherwise a witness would move back and forth between two draining disks
 		return l.discardHere(ctx, &kept)
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -111,12 +112,19 @@ func (l *Volumes) Removed() []datadir.Entry {
 	return slices.DeleteFunc(l.in(datadir.EntryRemoved), func(e datadir.Entry) bool { return !IsRestorable(&e) })
 }
 
+// DescribeKept describes the removed volume or former copy e, without its keepers.
+func (l *Volumes) DescribeKept(e *datadir.Entry) client.KeptVolume {
+	listed, _ := l.Directory.Metadata().Volume(e.UUID) // e has only the size at the volume's creation
+	return client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(), SizeBytes: max(e.Size, listed.Size),
+		KeptSeconds: int64(e.Left.Seconds()), Removed: e.Removed, Copy: e.IsFormerCopy(), Keepers: client.KeptOn()}
+}
+
 // removedAs returns the restorable removed volumes that have the given name. A name of the form NAME~UUID selects one
 // of several.
 func (l *Volumes) removedAs(name string) []datadir.Entry {
 	list := l.entriesNamed(name)
-	if end := strings.LastIndex(name, "~"); end >= 0 {
-		list = append(list, l.entriesNamed(name[:end])...)
+	if stem, _, found := strings.CutLast(name, "~"); found {
+		list = append(list, l.entriesNamed(stem)...)
 	}
 	return slices.DeleteFunc(list, func(e datadir.Entry) bool { return !IsRestorable(&e) || e.Name != name && e.Aside(e.Name) != name })
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -239,7 +240,7 @@ func (l *Volumes) atMaster(ctx context.Context, rt relay.Route[command, decision
 	q.Passed = true
 	a, err = rt.Call(ctx, l.Relay, at.Master, q)
 	if _, lost := errors.AsType[*relay.NoReplyError](err); lost {
-		err = fmt.Errorf("%w: %w; the command may still take effect; to find out: blockrepl volume list", replica.ErrUnknown, err)
+		err = finding.Errorf("%w: %w; the command may still take effect; to find out: %v", replica.ErrUnknown, err, finding.Run("volume list"))
 	}
 	return at, a, true, err
 }

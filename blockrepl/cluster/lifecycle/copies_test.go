@@ -69,7 +69,7 @@ func TestLateDeletionSparesTheCopiesThatAnUndeleteHasCounted(t *testing.T) {
 		if err := l.confirmCopies(t.Context(), d, false); err != nil {
 			t.Error(err)
 		}
-		if err := w.at(0).manager().discardOnMembers(t.Context(), e); !errors.Is(err, ErrInUse) {
+		if err := w.at(0).manager().discardHere(t.Context(), e); !errors.Is(err, ErrInUse) {
 			t.Errorf("the deletion gives %v", err)
 		}
 		w.at(1).manager().Expire(t.Context(), RemovedKept)
@@ -84,7 +84,7 @@ func TestRemovedVolumeIsGoneOnlyWithItsLastCopy(t *testing.T) {
 	withRemoved(t, func(t *testing.T, w *world, e *datadir.Entry) {
 		for i, want := range []directory.VolumeState{directory.Removed, directory.Removed, directory.Gone} {
 			l := w.at(i).manager()
-			_, err := l.DiscardCopyEarly(t.Context(), e)
+			err := l.DiscardCopyEarly(t.Context(), e)
 			d, _ := l.listing(e.UUID)
 			if c := l.findCopies(t.Context(), d); err != nil || d.State != want || len(c.kept) != 2-i {
 				t.Errorf("deletion %d gives %v, the state %s and the copies %+v", i, err, d.State, c)
@@ -93,24 +93,27 @@ func TestRemovedVolumeIsGoneOnlyWithItsLastCopy(t *testing.T) {
 	})
 }
 
-func TestCopyIsDeletedAloneOnlyIfTheOthersHaveAllWrites(t *testing.T) {
+func TestCopyIsDeletedAloneAndLeavesTheVolumeOnlyIfTheOthersHaveAllWrites(t *testing.T) {
 	for name, c := range map[string]struct {
-		full                int
-		informed, inSync    string // of the second roster
-		section, everywhere bool
+		full             int
+		informed, inSync string // of the second roster
+		section, gone    bool
 	}{
 		"c knows of its exclusion":   {informed: "abc", inSync: "ab"},
 		"c has missed its exclusion": {informed: "ab", inSync: "ab"},
 		"the outdated copy goes":     {full: 2, informed: "ab", inSync: "ab"},
-		"no other copy is in sync":   {informed: "abc", inSync: "a", everywhere: true},
-		"a tombstone stays":          {informed: "abc", inSync: "abc", section: true, everywhere: true},
+		"no other copy is in sync":   {informed: "abc", inSync: "a", gone: true},
+		"a tombstone stays":          {informed: "abc", inSync: "abc", section: true, gone: true},
 	} {
 		withRemoved(t, func(t *testing.T, w *world, e *datadir.Entry) {
 			w.storeRoster(c.informed, 2, c.inSync)
 			e.Shadows = c.section
-			everywhere, err := w.at(c.full).manager().DiscardCopyEarly(t.Context(), e)
-			if kept := w.at(1).manager().Keeps("db"); err != nil || everywhere != c.everywhere || kept == c.everywhere {
-				t.Errorf("%s: got %v, %v, and b keeps its copy: %v", name, everywhere, err, kept)
+			l := w.at(c.full).manager()
+			err := l.DiscardCopyEarly(t.Context(), e)
+			w.settle()
+			d, _ := l.listing(e.UUID)
+			if kept := w.at(1).manager().Keeps("db"); err != nil || (d.State == directory.Gone) != c.gone || !kept {
+				t.Errorf("%s: got %v and the state %s, and b keeps its copy: %v", name, err, d.State, kept)
 			}
 		})
 	}
@@ -140,10 +143,10 @@ func TestSilentMemberStopsAnUndeleteOnlyOfAVolumeThatIsGone(t *testing.T) {
 func TestFullDiskCostsOnlyItsOwnCopyWhileAMemberIsSilent(t *testing.T) {
 	withRemoved(t, func(t *testing.T, w *world, e *datadir.Entry) {
 		w.at(2).kill()
-		everywhere, err := w.at(0).manager().DiscardCopyEarly(t.Context(), e)
+		err := w.at(0).manager().DiscardCopyEarly(t.Context(), e)
 		w.at(2).start()
-		if a, b := w.at(0).manager().Keeps("db"), w.at(1).manager().Keeps("db"); err != nil || everywhere || a || !b {
-			t.Errorf("got %v, %v; a keeps its copy: %v, b: %v", everywhere, err, a, b)
+		if a, b := w.at(0).manager().Keeps("db"), w.at(1).manager().Keeps("db"); err != nil || a || !b {
+			t.Errorf("got %v; a keeps its copy: %v, b: %v", err, a, b)
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -49,8 +50,8 @@ func (l *Volumes) checkCatalogSpace(ctx context.Context, e *datadir.Entry) error
 			oldest = r
 		}
 	}
-	return Errorf("%w: server %s keeps %d volumes, of which %d are removed, and the limit is %d; wait until some expire, or delete them for good, as in `blockrepl volume remove %s`; `blockrepl volume list --all` lists them",
-		ErrInUse, l.ID, count, len(removed), datadir.EntriesMax, oldest.Aside(oldest.Name))
+	return Errorf("%w: server %s keeps %d volumes, of which %d are removed, and the limit is %d; wait until some expire, or delete them for good, as in `%v`; `%v` lists them",
+		ErrInUse, l.ID, count, len(removed), datadir.EntriesMax, finding.Run("volume remove", oldest.Aside(oldest.Name)), finding.Run("volume list", "--all"))
 }
 
 // checkTeam calls Options.CheckTeam, except for a finished clone or restore, whose NAME.partial has passed the check.

@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -88,7 +89,7 @@ func (l *Volumes) createOnInitialMembers(ctx context.Context, e datadir.Entry, f
 	case born: // the creation committed before it could be aborted
 		return nil
 	case added && unasked != nil:
-		return fmt.Errorf("%w: server %s may have created the volume; check with `blockrepl volume list`: %w", ErrIncomplete, e.Servers[0], err)
+		return finding.Errorf("%w: server %s may have created the volume; check with `%v`: %w", ErrIncomplete, e.Servers[0], finding.Run("volume list"), err)
 	}
 	return err
 }

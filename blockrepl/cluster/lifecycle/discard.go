@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -63,8 +64,8 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) error {
 	if !r.Skip.Loss {
 		if objection, ok := errors.AsType[*leftover.Objection](l.mayDiscard(ctx, e, false)); ok && objection.Needed {
-			return fmt.Errorf("%w: the former copy %s is kept, since %w; repair the volume as `blockrepl status %s` advises; or, to destroy the data that only this copy has, add --accept-loss",
-				ErrInUse, e.Aside(e.Name), objection, e.Name)
+			return finding.Errorf("%w: the former copy %s is kept, since %w; repair the volume as `%v` advises; or, to destroy the data that only this copy has, add --accept-loss",
+				ErrInUse, e.Aside(e.Name), objection, finding.Run("status", e.Name))
 		}
 	}
 	if r.DryRun {
@@ -91,19 +92,13 @@ func (l *Volumes) lockRemoved(ctx context.Context, id record.VolumeID) (unlock f
 	return l.Directory.Lock(ctx, "undelete or delete "+id.String())
 }
 
-// DiscardEarly permanently deletes a removed volume on all its servers, for its project's bound. It needs a majority.
-// A member that fails keeps its copy until that expires, or exceeds the bound there.
-func (l *Volumes) DiscardEarly(ctx context.Context, e *datadir.Entry) error {
-	return l.whileRemoved(ctx, e, func(directory.Volume) error { return l.discardOnMembers(ctx, e) })
-}
-
-// DiscardCopyEarly permanently deletes this server's copy of a removed volume, for space. It needs a majority. Unless the
-// other members can undelete the volume with all its writes, it acts like DiscardEarly, and reports that as everywhere.
-func (l *Volumes) DiscardCopyEarly(ctx context.Context, e *datadir.Entry) (everywhere bool, err error) {
-	err = l.whileRemoved(ctx, e, func(d directory.Volume) error {
-		everywhere = e.Shadows || !l.othersSuffice(ctx, &d) // the tombstone that Bury leaves would keep this server from rejoining
-		if everywhere {
-			return l.discardOnMembers(ctx, e)
+// DiscardCopyEarly permanently deletes this server's copy of a removed volume, for space, and never another server's.
+// It needs a majority. Unless the other members can undelete the volume with all its writes, it lists the volume as gone,
+// as an expiry does.
+func (l *Volumes) DiscardCopyEarly(ctx context.Context, e *datadir.Entry) error {
+	return l.whileRemoved(ctx, e, func(d directory.Volume) error {
+		if e.Shadows || !l.othersSuffice(ctx, &d) { // the tombstone that Bury leaves would keep this server from rejoining
+			return l.discardHere(ctx, e)
 		}
 		return l.unlessUndeleted(ctx, e, func(now *datadir.Entry) error {
 			if err := l.deleteData(now); err != nil {
@@ -112,7 +107,6 @@ func (l *Volumes) DiscardCopyEarly(ctx context.Context, e *datadir.Entry) (every
 			return l.Bury(now)
 		})
 	})
-	return everywhere, err
 }
 
 // whileRemoved calls f with a volume's entry in the directory, once a majority has confirmed that it is removed.
@@ -135,11 +129,6 @@ func (l *Volumes) whileRemoved(ctx context.Context, e *datadir.Entry, f func(dir
 
 func errUndeleted(e *datadir.Entry) error {
 	return fmt.Errorf("%w: volume %s has just been undeleted", ErrInUse, e.Name)
-}
-
-func (l *Volumes) discardOnMembers(ctx context.Context, e *datadir.Entry) error {
-	discardPart.Within(l.PeerTimeout).All(ctx, l.Relay, roster.Without(e.Members, l.ID), subject{*e})
-	return l.discardHere(ctx, e)
 }
 
 // discardHere permanently deletes a removed volume or a former copy on this server only.

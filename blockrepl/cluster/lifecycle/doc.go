@@ -8,8 +8,8 @@
 // each member follows that entry, at once or when it returns. A command that is interrupted is finished or undone.
 //
 // The directory owns the names. The names in a server's catalog (its own list of volumes) only record how far its copy
-// has followed: they locate the image and the journal before any link is up, and release 0.3.0 reads them after a
-// downgrade. They flow back (inherit.go) only if the directory lacks a change, after a crash or in the data of 0.2.0.
+// has followed: they locate the image and the journal before any link is up.
+// They flow back (inherit.go) only if the directory lacks a change, after a crash or in the data of 0.2.0.
 //
 // Each server keeps a catalog entry (datadir.Entry) for each such volume. The entry is written before the
 // change is carried out, so a restart can finish an interrupted change. A creation needs no coordinator

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -106,7 +107,7 @@ func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeI
 		return errUnreachable(&d)
 	}
 	return cmp.Or(l.doubt(ctx, "volume "+name+" is still on "+roster.Listed(d.MemberIDs())),
-		fmt.Errorf("%w: volume %s exists, but none of its servers (%s) has answered for it; see `blockrepl status %[2]s`", ErrUnreachable, d.Name, roster.Listed(d.MemberIDs())))
+		finding.Errorf("%w: volume %s exists, but none of its servers (%s) has answered for it; see `%v`", ErrUnreachable, d.Name, roster.Listed(d.MemberIDs()), finding.Run("status", d.Name)))
 }
 
 // doubt returns an error if too few servers answer for this server to be sure that its directory is current. what is
@@ -119,7 +120,7 @@ func (l *Volumes) doubt(ctx context.Context, what string) error {
 }
 
 func errUnreachable(d *directory.Volume) error {
-	return fmt.Errorf("%w: none of the servers of volume %s answers (%s); see `blockrepl status`", ErrUnreachable, d.Name, roster.Listed(d.MemberIDs()))
+	return finding.Errorf("%w: none of the servers of volume %s answers (%s); see `%v`", ErrUnreachable, d.Name, roster.Listed(d.MemberIDs()), finding.Run("status"))
 }
 
 func errNoVolume(name string) error {

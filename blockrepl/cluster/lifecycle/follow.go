@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -252,6 +253,8 @@ func (l *Volumes) emitChange(was, e *datadir.Entry, heard bool) {
 	text := "the volume was restored"
 	var args map[string]string
 	switch {
+	case e.IsRemoved() && strings.HasSuffix(e.Name, client.PartialSuffix): // every clone removes one
+		return
 	case e.IsRemoved():
 		kind = client.EventRemoved
 		text = "the volume was removed"

@@ -2,9 +2,9 @@ package lifecycle
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -20,7 +20,7 @@ func (l *Volumes) ConfirmHold(ctx context.Context, id record.VolumeID) error {
 	members := slices.DeleteFunc(d.MemberIDs(), func(member record.ServerID) bool { return !l.answers(member) })
 	for _, removed := range removedPart.Within(l.PeerTimeout).All(ctx, l.Relay, members, named(d.Name, id)).Answers() {
 		if removed {
-			return fmt.Errorf("%w: the snapshot is held, but volume %s was removed at the same moment; to keep both: blockrepl volume undelete %[2]s", ErrIncomplete, d.Name)
+			return finding.Errorf("%w: the snapshot is held, but volume %s was removed at the same moment; to keep both: %v", ErrIncomplete, d.Name, finding.Run("volume undelete", d.Name))
 		}
 	}
 	return nil

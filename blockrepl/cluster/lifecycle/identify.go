@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -47,7 +48,7 @@ func (e *ConflictError) Reason() string {
 
 // Next says how to end the conflict.
 func (e *ConflictError) Next() string {
-	return fmt.Sprintf("rename one: blockrepl volume rename %s NAME", aside(e.Name, e.IDs[0]))
+	return fmt.Sprintf("rename one: %v", finding.Run("volume rename", aside(e.Name, e.IDs[0]), "NAME"))
 }
 
 // Identify returns the id of the volume that has a name. The id is zero for a volume that awaits its creation. The

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -23,7 +25,7 @@ func (l *Volumes) Invite(ctx context.Context, v Volume, id record.ServerID, role
 	}
 	e := v.Entry()
 	e.Placement.Tags = status.Config.Tags // the new member chooses its disk by these tags
-	if filepath.Dir(e.Path(l.Data)) == filepath.Dir(datadir.ImageFile(l.Data, "")) {
+	if !l.isPinned(&e) {
 		e.Image = "" // omit the path, which after a rename points into this server's data directory
 	}
 	if m, _ := status.Config.Member(id); m.Role == roster.Witness && role != roster.Witness {
@@ -34,6 +36,38 @@ func (l *Volumes) Invite(ctx context.Context, v Volume, id record.ServerID, role
 		}
 	}
 	return l.invite(ctx, e, &status.Config.Roster, id, role)
+}
+
+// CheckOverwrite returns an error if a new copy on server id would, or might, overwrite data at the path that the option
+// image names.
+func (l *Volumes) CheckOverwrite(ctx context.Context, v Volume, id record.ServerID) error {
+	e := v.Entry()
+	if e.FromSection || !l.isPinned(&e) { // a [[volume]] section names the path for its own server alone
+		return nil
+	}
+	status, err := v.StatusSoon(ctx)
+	if m, member := status.Config.Member(id); err != nil || member && m.Role != roster.Witness {
+		return err
+	}
+	e.Size = max(status.Size, status.Config.Size)
+	why, err := imagePart.Call(ctx, l.Relay, id, command{subject: subject{e}})
+	next := "start"
+	if l.Directory.Sees(id).Behind { // it would answer without a look at the path
+		next, err = "upgrade", errors.New("it runs an earlier release")
+	}
+	switch {
+	case err != nil:
+		err = fmt.Errorf("%w: server %s cannot say whether %s holds data there (%v); %s that server", ErrInUse, id, e.Image, err, next)
+		return fault.Because(client.CauseUnavailable, fault.WithFlagAdvice(err, "or, to overwrite whatever it holds, add --accept-loss"))
+	case why != "":
+		return fmt.Errorf("%w: server %s cannot hold a copy: %s", ErrInUse, id, why)
+	}
+	return nil
+}
+
+// isPinned reports whether the volume's image is at a path that the operator has named.
+func (l *Volumes) isPinned(e *datadir.Entry) bool {
+	return filepath.Dir(e.Path(l.Data)) != filepath.Dir(datadir.ImageFile(l.Data, ""))
 }
 
 // invite asks server id to add the volume. It skips a server that has a [[volume]] section for the volume, and a server
@@ -75,7 +109,7 @@ func (l *Volumes) checkWitness(ctx context.Context, e datadir.Entry, id record.S
 	return err
 }
 
-// tryImage runs on a witness for checkWitness. It returns why the witness could not open an image, or "".
+// tryImage runs for checkWitness and CheckOverwrite. It returns why this server could not open an image, or "".
 func (l *Volumes) tryImage(ctx context.Context, q command) (why string, err error) {
 	done, err := l.lockNames(ctx, "~trial") // run one trial at a time; no volume can have this name
 	if err != nil {

@@ -97,8 +97,7 @@ func (w *world) wantNoTrace() {
 	for _, id := range w.ids() {
 		w.nodes[id].manager().Expire(w.t.Context(), RemovedKept)
 	}
-	time.Sleep(10 * time.Second) // for pending notifications
-	synctest.Wait()
+	synctest.Sleep(10 * time.Second) // for pending notifications
 	for _, id := range w.ids() {
 		n := w.nodes[id]
 		for path := range n.files {

@@ -2,12 +2,12 @@ package lifecycle
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -40,9 +40,6 @@ func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) 
 	kept := map[record.ServerID][]record.VolumeID{l.ID: l.keptUnder(name)}
 	for from, a := range poll(ctx, l, findPart, l.others(), named(name, record.VolumeID{})) {
 		kept[from] = a.Kept
-		if a.Kept == nil && a.Entry != nil { // a server of release 0.3.0 reports only the volume that it removed last
-			kept[from] = []record.VolumeID{a.Entry.UUID}
-		}
 	}
 	last := lastOf(l.Directory.Metadata(), name, kept)
 	var names []string
@@ -54,12 +51,12 @@ func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) 
 	case len(last) == 0:
 		return name, nil
 	case len(last) > 1:
-		return "", fmt.Errorf("%w: no server can tell which of %s was removed last; choose one, as in `blockrepl volume undelete %s`", ErrInUse, strings.Join(names, ", "), names[0])
+		return "", finding.Errorf("%w: no server can tell which of %s was removed last; choose one, as in `%v`", ErrInUse, strings.Join(names, ", "), finding.Run("volume undelete", names[0]))
 	case !slices.Contains(slices.Concat(slices.Collect(maps.Values(kept))...), last[0]):
 		d, _ := l.listing(last[0])
 		away := slices.DeleteFunc(d.MemberIDs(), func(id record.ServerID) bool { _, answered := kept[id]; return answered || l.isRetired(id) })
-		return "", fmt.Errorf("%w: %s was removed last, and no server that answers keeps it: start %s; for an earlier volume of that name, take its full name from `blockrepl volume list`",
-			ErrInUse, names[0], roster.Listed(away))
+		return "", finding.Errorf("%w: %s was removed last, and no server that answers keeps it: start %s; for an earlier volume of that name, take its full name from `%v`",
+			ErrInUse, names[0], roster.Listed(away), finding.Run("volume list"))
 	}
 	return names[0], nil
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -33,6 +34,7 @@ var (
 	followPart   = part[listedEntry, relay.None]("follow")  // apply the volume's directory entry to the local copy
 	namePart     = part[command, relay.None]("name")        // refuse if another volume has the name To
 	usesPart     = part[subject, []string]("uses")          // by which old names are clients attached?
+	stayersPart  = part[subject, []writers.Bar]("stayers")  // which clients with a fixed export name may write here?
 	rosterPart   = part[subject, roster.Roster]("roster")   // what is the volume's last roster?
 	discardPart  = part[subject, relay.None]("discard")     // delete a removed volume for good
 	findPart     = part[subject, findReply]("find")         // is there a volume of this name or id, living or removed?
@@ -123,6 +125,7 @@ func (l *Volumes) serveParts() {
 	serve(l, followPart, withoutAnswer(l.followListing))
 	serve(l, namePart, withoutAnswer(l.checkName))
 	serve(l, usesPart, l.usedNames)
+	serve(l, stayersPart, l.answerStayers)
 	serve(l, rosterPart, l.keptRoster)
 	serve(l, discardPart, withoutAnswer(func(ctx context.Context, q subject) error { return l.discardHere(ctx, &q.Entry) }))
 	findPart.Serve(l.Relay, func(ctx context.Context, q subject) (findReply, error) {
@@ -190,11 +193,22 @@ func (l *Volumes) answerHas(ctx context.Context, q subject) (hasReply, error) {
 	return hasReply{ok && !own.IsRemoved(), &own}, err
 }
 
-func (l *Volumes) checkUnused(_ context.Context, q subject) error {
-	if v := l.Server.ByID(q.Entry.UUID); v != nil {
-		return inUse(q.Entry.Name, v.Clients())
+func (l *Volumes) checkUnused(ctx context.Context, q subject) error {
+	v := l.Server.ByID(q.Entry.UUID)
+	if v == nil {
+		return nil
 	}
-	return nil
+	names := v.Clients()
+	if st := v.State(); st.Roster.Master() == l.ID { // another member may have missed that a client has left
+		stayers, err := v.Stayers(ctx)
+		if err != nil {
+			return fmt.Errorf("list the clients of volume %s: %w", q.Entry.Name, err)
+		}
+		for _, s := range stayers {
+			names = append(names, s.Identity)
+		}
+	}
+	return inUse(q.Entry.Name, names)
 }
 
 func (l *Volumes) followListing(ctx context.Context, q listedEntry) error {

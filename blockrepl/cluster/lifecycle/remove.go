@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -54,6 +55,9 @@ func (l *Volumes) Remove(ctx context.Context, name string, skip Override) (kept 
 // the volume's creation never committed, or no copy is left.
 func (l *Volumes) RemoveWith(ctx context.Context, r Removal) (kept bool, err error) {
 	if e, ok := l.lastRemoved(r.Name); ok && isAside(r.Name) && r.ID.IsZero() {
+		if r.Copy && !e.IsFormerCopy() {
+			return false, fmt.Errorf("%w: %s is a removed volume, which can only be deleted on all its servers together; leave out --copy", ErrBadRequest, r.Name)
+		}
 		return false, l.discardAll(ctx, &e, &r)
 	}
 	if r.ID.IsZero() && !r.Copy {
@@ -146,6 +150,7 @@ func (l *Volumes) remove(ctx context.Context, q command) (kept bool, err error) 
 	if err := l.numberRemoval(ctx, &d); err != nil && !skip.Majority {
 		return false, err
 	}
+	l.leaveBars(ctx, &d, d.Names(), l.cutOff(ctx, &d, &at, skip))
 	d.Change++
 	d.State = directory.Removed
 	d.Pending = true
@@ -221,11 +226,11 @@ func (l *Volumes) removeCopy(ctx context.Context, v Volume, r *Removal) (kept bo
 // howToLeave returns the commands that take a server out of a volume. A replacement comes first, since a volume may
 // need all its votes.
 func howToLeave(volume string, id record.ServerID, master bool) string {
-	steps := fmt.Sprintf("first put another server in its place with `blockrepl volume member add %s SERVER`", volume)
+	steps := fmt.Sprintf("first put another server in its place with `%v`", finding.Run("volume member add", volume, "SERVER"))
 	if master {
-		steps += fmt.Sprintf(", make another copy the master with `blockrepl volume promote %s --server SERVER`", volume)
+		steps += fmt.Sprintf(", make another copy the master with `%v`", finding.Run("volume promote", volume, "--server", "SERVER"))
 	}
-	return steps + fmt.Sprintf(", then type `blockrepl volume member remove %s %s`", volume, id)
+	return steps + fmt.Sprintf(", then type `%v`", finding.Run("volume member remove", volume, id.String()))
 }
 
 // removeUncreated removes a volume that awaits its creation, which the directory does not list.
@@ -351,7 +356,7 @@ func (l *Volumes) mayRemove(ctx context.Context, id record.VolumeID, d *director
 		return l.errNoLonger(id)
 	}
 	if l.HasShare != nil && l.HasShare(id) {
-		return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s has a share; first type: blockrepl share remove %[2]s", ErrInUse, d.Name))
+		return fault.Because(client.CauseInUse, finding.Errorf("%w: volume %s has a share; first type: %v", ErrInUse, d.Name, finding.Run("share remove", d.Name)))
 	}
 	master := at.Master
 	members := at.Members

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -34,7 +35,7 @@ func (l *Volumes) Rename(ctx context.Context, name string, id record.VolumeID, r
 			return nil, cmp.Or(err, l.errBlank(name))
 		}
 	}
-	q := command{subject: named(id.String(), id), To: r.To, Force: r.Force, KeepShares: r.KeepShares}
+	q := command{subject: named(id.String(), id), To: r.To, Force: r.NoMajority, KeepShares: r.KeepShares}
 	if r.DryRun {
 		at := l.locateForCommand(ctx, id.String(), id)
 		d := l.latest(id)
@@ -57,7 +58,7 @@ func (l *Volumes) Rename(ctx context.Context, name string, id record.VolumeID, r
 }
 
 func (l *Volumes) errBlank(name string) error {
-	return fmt.Errorf("%w: volume %s does not exist yet on server %s; `blockrepl status` says why", ErrInUse, name, l.ID)
+	return finding.Errorf("%w: volume %s does not exist yet on server %s; `%v` says why", ErrInUse, name, l.ID, finding.Run("status"))
 }
 
 func (l *Volumes) errNoLonger(id record.VolumeID) error {
@@ -231,9 +232,10 @@ func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldN
 	next := d
 	next.Change = d.Change + 1
 	next.Also = slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return !slices.Contains(used, name) })
-	if len(next.Also) == len(d.Also) || awaited {
+	if len(next.Also) == len(d.Also) || awaited || l.hasQuietClient(ctx, v, &d) { // no record says which name a quiet client uses
 		return nil
 	}
+	l.leaveBars(ctx, &next, slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return slices.Contains(used, name) }), nil)
 	if err := v.SetSettings(ctx, next.Naming.Settings()); err != nil {
 		return nil // the roster (membership) cannot change now; the background job tries again
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -65,7 +66,7 @@ func (l *Volumes) toRestore(ctx context.Context, name string) (datadir.Entry, er
 		return e, cmp.Or(l.doubt(ctx, "there is a removed volume "+name), fmt.Errorf("%w: server %s has no removed volume %q", ErrNotFound, l.ID, name))
 	}
 	if now, at := l.findLive(ctx, &e); now != "" {
-		return e, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl volume member add %[2]s %[4]s", ErrInUse, now, at, l.ID)
+		return e, finding.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: %v", ErrInUse, now, at, l.ID, finding.Run("volume member add", now, l.ID.String()))
 	}
 	if e.IsFormerCopy() {
 		return e, l.errFormerCopy(&e)
@@ -80,7 +81,7 @@ var errRenameFirst = errors.New("to have both, first type")
 // It adds the advice only once.
 func adviseRename(err error, name string) error {
 	if errors.Is(err, ErrExists) && !errors.Is(err, errRenameFirst) {
-		return fmt.Errorf("%w; %w `blockrepl volume rename %s NAME`", err, errRenameFirst, name)
+		return finding.Errorf("%w; %w `%v`", err, errRenameFirst, finding.Run("volume rename", name, "NAME"))
 	}
 	return err
 }
@@ -252,6 +253,9 @@ func (l *Volumes) Keeps(name string) bool {
 	_, ok := l.lastRemoved(name)
 	return ok
 }
+
+// Kept returns the entry of the removed volume that Keeps has found.
+func (l *Volumes) Kept(name string) (datadir.Entry, bool) { return l.lastRemoved(name) }
 
 // Restores reports whether this server can restore a removed volume of that name: it keeps the volume, and was a member
 // when it was removed.

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -102,6 +103,12 @@ type Volume interface {
 	// Uses reports whether clients are attached under that name, or lost their connection and may reconnect
 	// with it.
 	Uses(name string) bool
+	// Stayers returns the clients that use the volume whether or not they are connected.
+	Stayers(ctx context.Context) ([]writers.Bar, error)
+	// Legacy returns the bars for the next volume of a name, of which this volume has inherited the given ones.
+	Legacy(ctx context.Context, inherited []writers.Bar) ([]writers.Bar, error)
+	// ConnectedStayers returns the writable connections here of clients whose attachments outlast their connections.
+	ConnectedStayers() []writers.Bar
 	// HasWriterAt reports whether a client may be attached for writing at a server.
 	HasWriterAt(ctx context.Context, server record.ServerID) bool
 	// MayLeave returns an error while the members need a snapshot that only this former copy has.

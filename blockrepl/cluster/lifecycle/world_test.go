@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -288,6 +289,11 @@ func (r *run) Volumes() (list []Volume) {
 	}
 	return list
 }
+
+func (v *fakeVolume) Stayers(context.Context) ([]writers.Bar, error) { return nil, nil }
+func (v *fakeVolume) ConnectedStayers() []writers.Bar                { return nil }
+
+func (v *fakeVolume) Legacy(context.Context, []writers.Bar) ([]writers.Bar, error) { return nil, nil }
 
 func (v *fakeVolume) HasWriterAt(context.Context, record.ServerID) bool { return false }
 

@@ -99,7 +99,7 @@ func upgraded(t *testing.T) *Servers {
 func TestFilesOfTheReleaseBecomeEntries(t *testing.T) {
 	s := upgraded(t)
 	s.Remembered(d, directory.Profile{Tags: []string{"ssd"}})
-	if got := fmt.Sprint(s.Addresses(), s.Entry(d).Tags, []datadir.Joined{rowOf(s.Entry(d)), rowOf(s.Entry(e))}); got != "[{a a:1} {d 10.0.0.4:10810}] [ssd] [{d 10.0.0.4:10810 1 false} {e host-e:1 3 true}]" {
+	if got := fmt.Sprint(s.Addresses(), s.Entry(d).Tags, s.Entry(d).Term, s.Entry(e).Term, s.Entry(e).Addr == "host-e:1", s.Entry(e).State == directory.Retired); got != "[{a a:1} {d 10.0.0.4:10810}] [ssd] 1 3 true true" {
 		t.Errorf("got %s", got)
 	}
 	s.put(retired(s.Entry(d)))

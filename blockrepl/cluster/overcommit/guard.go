@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
@@ -38,11 +39,11 @@ type Promise struct {
 	// DataBytes is what a new member must copy.
 	DataBytes int64 `json:"data_bytes,omitempty"`
 	// Fills is set if the copy exists, and is being filled until it holds DataBytes. Unchecked reserves that space even
-	// if the disk lacks it. A server of release 0.5.0 ignores both, so it checks the space but does not reserve it.
+	// if the disk lacks it.
 	Fills     bool `json:"fills,omitempty"`
 	Unchecked bool `json:"unchecked,omitempty"`
 	// SnapshotBytes, if not 0, asks for space on the journal's disk instead, for the old contents of the volume's
-	// snapshots. A server of release 0.5.0 ignores it.
+	// snapshots.
 	SnapshotBytes int64 `json:"snapshot_bytes,omitempty"`
 	// Tags and Source, the volume of which it is a clone, guide the choice of a disk for a new copy.
 	Tags   []string        `json:"tags,omitempty"`
@@ -161,11 +162,11 @@ func judge(id record.ServerID, p *Promise, d reservation.Grant) error {
 	case p.SizeBytes > d.OwnBytes && d.Excess(p.SizeBytes) > 0:
 		return errors.New(refusal(id, d.Disk, p.SizeBytes, d.OwnBytes))
 	case p.Fills && d.Lacks(p.DataBytes) > 0:
-		return fmt.Errorf("disk %s/%s lacks %s for the volume's data; see what takes the space with `blockrepl disk list` and `blockrepl jobs`",
-			id, d.Name, units.Bytes(d.Lacks(p.DataBytes)))
+		return finding.Errorf("disk %s/%s lacks %s for the volume's data; see what takes the space with `%v` and `%v`",
+			id, d.Name, units.Bytes(d.Lacks(p.DataBytes)), finding.Run("disk list"), finding.Run("jobs"))
 	case p.DataBytes > d.FreeBytes:
-		return fmt.Errorf("disk %s/%s lacks %s for the volume's data; choose another server, or see what takes the space: blockrepl disk list",
-			id, d.Name, units.Bytes(p.DataBytes-d.FreeBytes))
+		return finding.Errorf("disk %s/%s lacks %s for the volume's data; choose another server, or see what takes the space: %v",
+			id, d.Name, units.Bytes(p.DataBytes-d.FreeBytes), finding.Run("disk list"))
 	}
 	return nil
 }

@@ -11,11 +11,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -142,6 +146,9 @@ func (s *Storage) CheckSpace(e *datadir.Entry) error {
 	if s.host.NeedsDisk(path) || s.host.Disks.Linked(path) {
 		return s.checkDiskSpace(e, need)
 	}
+	if err := s.checkNotScarce(e, s.host.Stores.Data); err != nil {
+		return err
+	}
 	var reserved int64
 	if filepath.Dir(path) == s.host.ImageDir() {
 		reserved = s.host.Reservations.Forecast(e.UUID).Coming(disks.Data)
@@ -167,7 +174,20 @@ func (s *Storage) checkDiskSpace(e *datadir.Entry, need int64) error {
 		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
 	now, _ := s.host.Disks.Get(d.Name)
-	return s.checkFits(e, "disk "+d.Name, need, now.FreeBytes-d.ComingBytes)
+	if err := s.checkFits(e, "disk "+d.Name, need, now.FreeBytes-d.ComingBytes); err != nil || need == 0 {
+		return err
+	}
+	return s.checkNotScarce(e, s.host.Stores.Serving(d.Name))
+}
+
+// checkNotScarce refuses a new volume in a store whose disk is nearly full, so that the volumes there can write for
+// longer. A prefilled volume has taken its space already. st may be nil.
+func (s *Storage) checkNotScarce(e *datadir.Entry, st *stores.Store) error {
+	if st == nil || wire.Prefilled(e.UUID) {
+		return nil
+	}
+	d := st.Reclaim.Disk()
+	return s.checkFits(e, snapshotDiskOf(st)+", which is nearly full,", d.Scarce(), d.Free)
 }
 
 // checkPoolSpace returns an error if the thin pool for new images lacks the needed bytes beside those that are
@@ -196,7 +216,7 @@ func (s *Storage) checkFits(e *datadir.Entry, place string, need, free int64) er
 	}
 	err := fault.Because(client.CauseNoSpace, lifecycle.Errorf("server %s: %s lacks %d MiB %s", s.host.ID, place, missing>>20+1, what))
 	if e.Template.Settings.Get(roster.KeyStandby) != "" { // a standby is not created by a command, so there is no flag to add
-		return fmt.Errorf("%w; see what takes the space: blockrepl disk list", err)
+		return finding.Errorf("%w; see what takes the space: %v", err, finding.Run("disk list"))
 	}
 	return fault.WithFlagAdvice(err, "add --ignore-space if the disk will have space")
 }
@@ -222,6 +242,9 @@ var errNoImageYet = errors.New("the image does not exist yet")
 // this first, because a copy without an image does not vote, which may cost the volume its majority.
 func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 	v := s.host.ByID(e.UUID)
+	if v == nil && !overwrite {
+		return s.checkUnused(e)
+	}
 	if v == nil {
 		return nil
 	}
@@ -246,8 +269,8 @@ func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 		case errors.Is(err, errNoImageYet):
 		case err != nil:
 			return err
-		case !overwrite && !img.Blank():
-			return errors.Join(fmt.Errorf("image %s has content; move it away, or overwrite it: blockrepl volume member add %s %s", path, v.Name(), s.host.ID), img.Close())
+		case !overwrite:
+			return errors.Join(s.checkNoContent(img, v.Name()), img.Close())
 		default:
 			return img.Close()
 		}
@@ -255,6 +278,30 @@ func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 		return fmt.Errorf("image %s is a link to a missing file", path)
 	}
 	return s.tryNewImage(filepath.Join(filepath.Dir(path), trialImage), e)
+}
+
+// checkUnused returns an error if the path that the operator has named for a volume's images holds data on this server,
+// other than its former copy of that volume.
+func (s *Storage) checkUnused(e *datadir.Entry) error {
+	if own, known := s.Lifecycle.Entry(e.UUID); known && own.IsFormerCopy() || !filepath.IsAbs(e.Image) {
+		return nil
+	}
+	img, _, err := s.host.OpenImage(image.Options{Path: e.Image, Size: e.Size, Create: true, OnCreate: func(bool) error { return errNoImageYet }})
+	if errors.Is(err, errNoImageYet) || errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(s.checkNoContent(img, e.Name), img.Close())
+}
+
+// checkNoContent returns an error unless img is blank, or a new or wiped device.
+func (s *Storage) checkNoContent(img *image.Image, name string) error {
+	if img.Blank() || img.Device() && apply.IsWiped(img) {
+		return nil
+	}
+	return finding.Errorf("image %s has content; move it away, or overwrite it: %v", img.Path(), finding.Run("volume member add", name, s.host.ID.String(), "--accept-loss"))
 }
 
 func (s *Storage) tryNewImage(path string, e *datadir.Entry) error {

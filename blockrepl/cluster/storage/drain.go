@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -20,6 +21,9 @@ import (
 
 // Comes from: the drain of a disk. Does: prepares the image that a copy moves to, and finds out what else is on the
 // physical drive that the operator wants to remove. Goes to: package relocate; the verdict of `disk drain`.
+
+// Several reports whether the server has disks besides its data directory.
+func (s *Storage) Several() bool { return s.host.Disks.Several() }
 
 // Draining returns the disks that are being drained.
 func (s *Storage) Draining() []string { return s.host.Disks.Draining() }
@@ -43,7 +47,7 @@ func (s *Storage) Prepare(_ context.Context, id record.VolumeID, disk string) (r
 	if !s.host.WriteTwice {
 		o.ReflinkFrom = v.Store().LogDir // the move of the log changes it
 	}
-	_, err := s.host.Stores.For(disk) // before the link, which would otherwise look like one of release 0.5.0 after a crash
+	_, err := s.host.Stores.For(disk) // raises the identity's version, which must precede the link
 	if err == nil {
 		err = s.Lifecycle.RemoveImage(t.handle)
 	}
@@ -141,13 +145,13 @@ func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error
 	}
 	for _, own := range [][2]string{{"data directory", s.host.DataDir}, {"journal", s.host.JournalHome()}} {
 		if s.host.Disks.Carries(disk, own[1]) {
-			return DiskStays{fmt.Sprintf("the disk's drive also holds the %s, %s", own[0], own[1]), fmt.Sprintf("to pull the drive, empty the whole server: blockrepl server drain %s", s.host.ID)}, nil
+			return DiskStays{fmt.Sprintf("the disk's drive also holds the %s, %s", own[0], own[1]), fmt.Sprintf("to pull the drive, empty the whole server: %v", finding.Run("server drain", s.host.ID.String()))}, nil
 		}
 	}
 	for _, d := range s.host.Disks.Beside(disk) {
 		used := slices.ContainsFunc(s.Images(), func(im heal.Image) bool { return im.Disk == d.Name && (im.Kept == nil || !im.Kept.Copy) })
 		if used || len(s.Strays(d.Name)) > 0 || !d.Draining { // even an empty disk may get a copy at any moment, unless it is draining
-			return DiskStays{fmt.Sprintf("the disk's drive also holds disk %s/%s", s.host.ID, d.Name), fmt.Sprintf("to pull the drive: blockrepl disk drain %s/%s", s.host.ID, d.Name)}, nil
+			return DiskStays{fmt.Sprintf("the disk's drive also holds disk %s/%s", s.host.ID, d.Name), fmt.Sprintf("to pull the drive: %v", finding.Run("disk drain", s.host.ID.String()+"/"+d.Name))}, nil
 		}
 	}
 	for _, d := range s.host.Disks.Known() {
@@ -165,7 +169,7 @@ func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error
 	for _, v := range s.host.All() {
 		if v.Image != nil && !v.InDataDir() && s.host.Disks.Carries(disk, v.Path()) {
 			return DiskStays{fmt.Sprintf("the disk's drive also holds %s, the image of %s", v.Path(), v.Name()),
-				fmt.Sprintf("to pull the drive, first give the volume a copy elsewhere: blockrepl volume member add %s SERVER", v.Name())}, nil
+				fmt.Sprintf("to pull the drive, first give the volume a copy elsewhere: %v", finding.Run("volume member add", v.Name(), "SERVER"))}, nil
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*s.host.PeerTimeout)

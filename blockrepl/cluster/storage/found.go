@@ -218,7 +218,7 @@ func answering(reports []leftover.Report) (servers []record.ServerID) {
 
 // hasSoleSnapshots reports whether f may have a named snapshot that was not removed, and that no member has intact.
 func (s *Storage) hasSoleSnapshots(ctx context.Context, f *Found, c *leftover.Case) bool {
-	lacks := func(r leftover.Report) bool { return r.Bookmarks != nil && r.Bookmarks.Missing > 0 }
+	lacks := func(r leftover.Report) bool { return r.Snapshots != nil && r.Snapshots.Missing > 0 }
 	master := c.Master()
 	if master != nil && !slices.ContainsFunc(c.Reports, lacks) {
 		return false
@@ -249,7 +249,7 @@ func (s *Storage) foundAt(path string) (Found, error) {
 	if i := slices.IndexFunc(list, func(f Found) bool { return f.Path == path }); i >= 0 {
 		return list[i], list[i].on.Err
 	}
-	return Found{}, fmt.Errorf("%w: server %s has found no image %s; `blockrepl disk list` names the images", lifecycle.ErrNotFound, s.host.ID, path)
+	return Found{}, finding.Errorf("%w: server %s has found no image %s; `%v` names the images", lifecycle.ErrNotFound, s.host.ID, path, finding.Run("disk list"))
 }
 
 // Bequeath durably stores d as the description of the found image at path. d.RecoveredAs names the new volume that will
@@ -274,7 +274,7 @@ func (s *Storage) DiscardFound(ctx context.Context, q client.DiscardRequest) (cl
 		return f.FoundImage, fmt.Errorf("%w: the copy of %s on server %s is being made from that image", lifecycle.ErrInUse, f.Volume, s.host.ID)
 	}
 	if objection := leftover.MayGo(s.caseOfFound(ctx, &im)); objection != nil && !q.AcceptLoss {
-		return f.FoundImage, fmt.Errorf("%w: %s is kept, since %w; to look into it: blockrepl volume recover NAME --from %[2]s", lifecycle.ErrInUse, f.Path, objection)
+		return f.FoundImage, finding.Errorf("%w: %s is kept, since %w; to look into it: %v", lifecycle.ErrInUse, f.Path, objection, finding.Run("volume recover", "NAME", "--from", f.Path))
 	}
 	if q.DryRun {
 		return f.FoundImage, nil
@@ -295,7 +295,7 @@ func (s *Storage) discardFound(handle string) error {
 // beginRecovered creates a new volume from the found image that it has adopted.
 func (s *Storage) beginRecovered(v *volume.Volume) error {
 	if f, ok := s.host.Disks.Adopted(v.Path()); !ok || f.RecoveredAs != v.Options().UUID {
-		return fmt.Errorf("server %s cannot use the found image of %s now; `blockrepl disk list` shows its disk", s.host.ID, v.Name())
+		return finding.Errorf("server %s cannot use the found image of %s now; `%v` shows its disk", s.host.ID, v.Name(), finding.Run("disk list"))
 	}
 	s.host.Jobs.Go(func(ctx context.Context) {
 		if _, err := v.Init(ctx, client.InitKeep, nil); err != nil && ctx.Err() == nil {

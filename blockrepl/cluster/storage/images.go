@@ -33,7 +33,7 @@ func (s *Storage) nameOfImage(handle string) string {
 }
 
 // imageUse returns the allocated bytes of an image in the data directory: those that only it uses, and those that it
-// shares with other files. If the allocation is unknown, the full size counts as its own.
+// shares with other files. Both are 0 on a disk or pool that has failed. A file that exists only in Host.Files counts in full.
 func (s *Storage) imageUse(e *datadir.Entry) (own, shared int64) {
 	path := s.handleOf(e)
 	if filepath.Dir(path) != s.host.ImageDir() || !s.Lifecycle.IsThere(path) {
@@ -44,14 +44,16 @@ func (s *Storage) imageUse(e *datadir.Entry) (own, shared int64) {
 		return bytes - shared, shared
 	}
 	if s.host.Disks.Linked(path) {
-		if bytes, ok := s.host.Disks.Allocated(path); ok {
-			return split(bytes, s.host.Disks.Shared(path))
+		bytes, answers := s.host.Disks.Allocated(path)
+		if !answers {
+			return 0, 0
 		}
-	} else if lv, ok := lvm.Linked(path); ok {
-		if bytes, err := s.host.LVM.Allocated(lv); err == nil {
-			return bytes, 0
-		}
-	} else if info, err := os.Stat(path); err == nil { // use the file's size, because the entry has only the size at creation
+		return split(bytes, s.host.Disks.Shared(path))
+	}
+	if _, thin := lvm.Linked(path); thin {
+		return s.allocatedAt(path, e.Size), 0
+	}
+	if info, err := os.Stat(path); err == nil { // use the file's size, because the entry has only the size at creation
 		return split(info.Size()-image.SpaceNeedOf(path, info.Size()).Left, image.SharedOf(path))
 	}
 	return e.Size, 0
@@ -82,6 +84,17 @@ func (s *Storage) formerCopy(id record.VolumeID) int64 {
 		return 0
 	}
 	return s.imageBytes(&e)
+}
+
+// FormerBytes returns the space that the former copies take, by SERVER/DISK.
+func (s *Storage) FormerBytes() map[string]int64 {
+	bytes := map[string]int64{}
+	for _, e := range s.Lifecycle.Removed() {
+		if e.IsFormerCopy() {
+			bytes[s.host.ID.String()+"/"+s.host.DiskOf(s.handleOf(&e))] += s.imageBytes(&e)
+		}
+	}
+	return bytes
 }
 
 // largestKept names the former copy or removed volume that takes the most space, apart from the given volume's.
@@ -115,8 +128,9 @@ func (s *Storage) byHandle() map[string]heal.Image {
 }
 
 func (s *Storage) keptImage(e *datadir.Entry, disk string) heal.Image {
-	return heal.Image{ID: e.UUID, Name: e.Name, Disk: disk, Kept: &client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(),
-		SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()), Copy: e.IsFormerCopy(), Keepers: client.KeptOn(s.host.ID.String())}}
+	kept := s.Lifecycle.DescribeKept(e)
+	kept.Keepers = client.KeptOn(s.host.ID.String())
+	return heal.Image{ID: e.UUID, Name: e.Name, Disk: disk, Kept: &kept}
 }
 
 // Strays names the images on a disk that Images omits: those of volumes that do not run, and of unfinished clones.

@@ -40,6 +40,16 @@ func snapshotWarning(why error) string {
 	return fmt.Sprintf("the snapshots could not be verified, so check their contents before you use them: %v", why)
 }
 
+var errUnverified = errors.New("the snapshots could not be verified, and may have wrong content")
+
+// doubtOf returns the error for a result of CheckOldContents that is not nil.
+func doubtOf(why error) error {
+	if errors.Is(why, snapshot.ErrOverwritten) {
+		return why
+	}
+	return fmt.Errorf("%w: %v", errUnverified, why)
+}
+
 // PlanInheritance is the dry run of Inherit. Without readImage, it only checks that the image has a log.
 func (s *Storage) PlanInheritance(ctx context.Context, path string, acceptLoss, readImage bool) (warning string, err error) {
 	f, err := s.foundAt(path)
@@ -59,16 +69,22 @@ func (s *Storage) PlanInheritance(ctx context.Context, path string, acceptLoss, 
 	if err != nil {
 		return judgeLogError(err, acceptLoss)
 	}
-	return snapshotWarning(s.host.CheckOldContents(ctx, &f.on, log)), nil
+	why := s.host.CheckOldContents(ctx, &f.on, log)
+	if why != nil && !acceptLoss {
+		return judgeLogError(doubtOf(why), false)
+	}
+	return snapshotWarning(why), nil
 }
 
-// judgeLogError turns the reason why a log cannot be inherited into a warning if the recovery may continue without it.
+// judgeLogError turns the reason why a log cannot be inherited into a refusal, or with acceptLoss into a warning.
 func judgeLogError(err error, acceptLoss bool) (warning string, _ error) {
 	switch {
 	case err == nil:
 		return "", nil
-	case acceptLoss || errors.Is(err, stores.ErrNoLog):
+	case acceptLoss:
 		return withoutLog(err), nil
+	case errors.Is(err, errUnverified):
+		return "", fault.WithFlagAdvice(err, "to recover the volume with them anyway, add --accept-loss")
 	}
 	return "", fault.WithFlagAdvice(fmt.Errorf("the last writes or the snapshots cannot be recovered: %w", err), acceptLossAdvice)
 }
@@ -94,18 +110,22 @@ func (s *Storage) Inherit(ctx context.Context, path string, heir record.VolumeID
 	return warning, bequeath()
 }
 
-// copyLogs gives heir the last writes, and the snapshots unless they are known to be wrong.
+// copyLogs gives heir the last writes, and the snapshots unless they are known to be wrong. Any doubt of them needs
+// acceptLoss.
 func (s *Storage) copyLogs(ctx context.Context, f *Found, log *stores.FoundLog, heir record.VolumeID, acceptLoss bool) (warning string, _ error) {
 	why := s.host.CheckOldContents(ctx, &f.on, log)
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
+	if why != nil && !acceptLoss {
+		return "", doubtOf(why)
+	}
 	if !errors.Is(why, snapshot.ErrOverwritten) {
 		warning = snapshotWarning(why)
 		why = s.host.Stores.Inherit(ctx, log, heir, true)
-		if why == nil || !acceptLoss {
-			return warning, why
-		}
+	}
+	if why == nil || !acceptLoss {
+		return warning, why
 	}
 	// The image may be newer than a snapshot that the last records would take again.
 	oldContents, err := log.Store.Snapshots.Log(datadir.SnapshotLogID(heir))
@@ -118,8 +138,8 @@ func (s *Storage) copyLogs(ctx context.Context, f *Found, log *stores.FoundLog, 
 	return withoutSnapshots(why), err
 }
 
-// logOfFound returns the log of a found image. It never returns stores.ErrNoLog for an image at the operator's path, whose
-// description may be stale: only the log shows that the device still holds the volume.
+// logOfFound returns the log of a found image. The description of an image at the operator's path may be stale: only the
+// log shows that the device still holds the volume.
 func (s *Storage) logOfFound(f *Found) (*stores.FoundLog, error) {
 	log, err := s.host.Stores.LogOf(&f.on)
 	if f.on.Pinned() && errors.Is(err, stores.ErrNoLog) {

@@ -34,7 +34,7 @@ func (h ledgerServer) Disks(id record.VolumeID) (list []reservation.Disk, server
 	for _, d := range s.host.Disks.List() {
 		fit := placement.Disk{Name: d.Name, Tags: d.Tags, TotalBytes: d.TotalBytes, FreeBytes: max(0, d.FreeBytes-space.ImageReserve(d.TotalBytes)),
 			Unfit: d.Unfit(), Draining: d.Draining, Overcommit: s.overcommitOf(&d)}
-		if store, ok := s.host.Disks.StoreDisk(d.Name); fit.Unfit == "" && ok && store.Err() != nil && !s.HeldBack() {
+		if store, ok := s.host.Disks.StoreDisk(d.Name); fit.Unfit == "" && ok && store.Err() != nil {
 			fit.Unfit = store.Unfit() // a copy in this thin pool would get no log
 		}
 		if fit.Unfit == "" && slices.ContainsFunc(full, func(f wire.Disk) bool { return f.Path == d.Place() && d.Name != disks.Data && d.FreeBytes < f.Need }) {
@@ -119,13 +119,6 @@ func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 		free = min(free, imageFree)
 	}
 	load.Disks = s.host.Reservations.Forecast(id).Disks()
-	for _, d := range load.Disks { // report the usable disk with the most free space, because placement ranks servers by that disk
-		if len(load.Disks) == 1 && d.Name == disks.Data || d.Unfit == "" && !d.Draining && d.FreeBytes >= load.FreeBytes {
-			load.TotalBytes = d.TotalBytes
-			load.FreeBytes = d.FreeBytes
-			load.SizeBytes = d.SizeBytes
-		}
-	}
 	load.Volumes = len(s.host.All())
 	load.Masters = s.host.Leading()
 	switch {

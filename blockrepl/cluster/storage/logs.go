@@ -2,12 +2,12 @@ package storage
 
 import (
 	"context"
-	"fmt"
 	"path/filepath"
 	"reflect"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
@@ -15,16 +15,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the mover, and `disk upgrade`. Does: finds the copies whose logs are not in the store of their image's disk,
+// Comes from: the mover. Does: finds the copies whose logs are not in the store of their image's disk,
 // and moves the logs of a running or removed volume. Goes to: package relocate.
 
-// HeldBack reports whether all logs stay in the data directory until `disk upgrade`.
-func (s *Storage) HeldBack() bool { return s.host.Stores.HeldBack() }
-
-// Upgrade durably allows logs on the disks.
-func (s *Storage) Upgrade() error { return s.host.Stores.Upgrade() }
-
-// Logs returns where the logs of the running and removed volumes are, and where they belong once the server is upgraded.
+// Logs returns where the logs of the running and removed volumes are, and where they belong.
 // It returns nil for a server without disks, and waits for no disk.
 func (s *Storage) Logs() (list []heal.Log) {
 	if !s.host.Disks.Several() {
@@ -77,7 +71,7 @@ func (s *Storage) logsOfPinnedImages(names map[string]string, draining []string)
 func (s *Storage) UseDisks(list []disks.Config) error {
 	for _, l := range s.Logs() {
 		if l.On != l.Disk && l.On != disks.Data && !slices.ContainsFunc(list, func(c disks.Config) bool { return c.Name == l.On && c.Path != "" }) {
-			return fmt.Errorf("disk %q still holds the log of %s: keep its [[disk]] table until it is empty, and type: blockrepl disk drain %s/%[1]s", l.On, l.Name, s.host.ID)
+			return finding.Errorf("disk %q still holds the log of %s: keep its [[disk]] table until it is empty, and type: %v", l.On, l.Name, finding.Run("disk drain", s.host.ID.String()+"/"+l.On))
 		}
 	}
 	err := s.host.Disks.Configure(list)

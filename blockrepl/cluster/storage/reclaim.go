@@ -44,7 +44,6 @@ func (s *Storage) startReclaiming() {
 
 func (s *Storage) reclaimIn(st *stores.Store) {
 	st.Reclaim.Add(formerCopies{s, st})
-	st.Reclaim.Add(changeRecords{s.host, st})
 	st.Reclaim.SetRemoved(removedVolumes{s, st})
 	for _, r := range st.Reclaimers() {
 		s.runReclaimer(st, r)

@@ -8,7 +8,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
@@ -32,18 +34,6 @@ func (s *Storage) RemovedBytes(ctx context.Context, e *datadir.Entry) (bytes int
 		return nil
 	})
 	return bytes, err
-}
-
-// BytesOnceRemoved returns what RemovedBytes would, if v were removed now.
-func (s *Storage) BytesOnceRemoved(v *volume.Volume) int64 {
-	bytes := s.chargedImageBytes(new(v.Entry()))
-	if log := v.Journal(); log != nil {
-		bytes += log.Bytes()
-	}
-	if v.SnapshotStore != nil {
-		bytes += v.SnapshotStore.Bytes()
-	}
-	return bytes
 }
 
 func (s *Storage) chargedImageBytes(e *datadir.Entry) int64 {
@@ -78,27 +68,25 @@ func logBytes(st *stores.Store, id record.VolumeID) (records, old int64) {
 	return size(st.Journal, id), size(st.Snapshots, datadir.SnapshotLogID(id)) + size(st.Snapshots, datadir.FetchedID(id))
 }
 
-// IsOnFullDisk reports whether a removed image lies on a disk that is about to cost snapshots, or to stop writes.
-func (s *Storage) IsOnFullDisk(e *datadir.Entry) bool {
-	if handle := s.handleOf(e); s.host.Disks.Linked(handle) && s.nearlyFull(s.host.Disks.Of(handle)) {
-		return true
+// DiscardRemoved deletes this server's copy of a removed volume, and emits an event that gives why as the reason.
+func (s *Storage) DiscardRemoved(ctx context.Context, e *datadir.Entry, why string) error {
+	if err := s.Lifecycle.DiscardCopyEarly(ctx, e); err != nil {
+		return err
 	}
-	st := s.storeOf(e)
-	if st == nil || !s.imageIsBeside(e, st) {
-		return false
-	}
-	d := st.Reclaim.Disk()
-	return d.Free < d.Scarce()+d.Reserve
+	s.host.Emit(client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Warn: true,
+		Text: fmt.Sprintf("server %s has deleted its copy of the removed volume %s early, because %s", s.host.ID, e.Aside(e.Name), why)})
+	return nil
 }
 
-// DiscardRemoved is lifecycle.Volumes.DiscardEarly.
-func (s *Storage) DiscardRemoved(ctx context.Context, e *datadir.Entry) error {
-	return s.Lifecycle.DiscardEarly(ctx, e)
-}
-
-// DiscardRemovedCopy is lifecycle.Volumes.DiscardCopyEarly.
-func (s *Storage) DiscardRemovedCopy(ctx context.Context, e *datadir.Entry) (everywhere bool, err error) {
-	return s.Lifecycle.DiscardCopyEarly(ctx, e)
+// DiskOfRemoved returns the state of the disk with a removed volume's image. It waits for no disk that hangs.
+func (s *Storage) DiskOfRemoved(e *datadir.Entry) reclaim.Disk {
+	for _, st := range s.host.Stores.All() {
+		if s.imageIsBeside(e, st) {
+			return st.Reclaim.Disk()
+		}
+	}
+	d, _ := s.host.Disks.Get(s.host.DiskOf(s.handleOf(e)))
+	return reclaim.Disk{Free: d.FreeBytes, Total: d.TotalBytes, Need: space.ImageReserve(d.TotalBytes), Stale: d.State != disks.OK || d.TotalBytes == 0}
 }
 
 // PlaceOf names the store and the disk of a removed volume. It reads only the data directory.
@@ -162,17 +150,10 @@ func (r removedVolumes) discard(e *datadir.Entry, bytes int64) bool {
 	h := r.s.host
 	ctx, cancel := context.WithTimeout(h.Running, discardTimeouts*h.PeerTimeout)
 	defer cancel()
-	everywhere, err := r.s.DiscardRemovedCopy(ctx, e)
-	if err != nil {
-		h.Logger.Warn("a removed volume cannot be deleted to make space for snapshots", "volume", e.Aside(e.Name), "err", err)
+	if err := r.s.DiscardRemoved(ctx, e, r.in.SnapshotHome+" is nearly full"); err != nil {
+		h.Logger.Warn("a removed volume cannot be deleted to free space", "volume", e.Aside(e.Name), "err", err)
 		return false
 	}
 	r.in.Reclaim.Freed(bytes)
-	event := client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Warn: true, Fact: e.UUID.String() + " kept=no",
-		Text: fmt.Sprintf("the removed volume %s is deleted early, because snapshots need its space in %s on server %s", e.Aside(e.Name), r.in.SnapshotHome, h.ID)}
-	if !everywhere {
-		event.Fact, event.Text = "", "one copy of "+event.Text
-	}
-	h.Emit(event)
 	return true
 }

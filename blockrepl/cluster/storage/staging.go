@@ -66,7 +66,7 @@ func (s *Storage) AdvanceStagingImage(ctx context.Context, o staging.Spec, seq r
 	}
 	defer view.Close()
 	if done, err = s.stagingImages.Advance(ctx, o, staging.Source{Image: v.Image, View: view}, limit); err == nil && done < view.Size {
-		_, _ = v.PointInTime().BorrowSnapshot(ctx, client.Bookmark{Seq: uint64(seq), Servers: []string{s.host.ID.String()}}) // keeps the view open for the next call
+		_, _ = v.PointInTime().BorrowSnapshot(ctx, client.Snapshot{Seq: uint64(seq), Servers: []string{s.host.ID.String()}}) // keeps the view open for the next call
 	}
 	return done, err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
@@ -86,7 +87,6 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	lineageRoute.Serve(h.Relay, s.serveLineage)
 	offerRoute.Serve(h.Relay, s.takeOffer)
 	staysRoute.Serve(h.Relay, s.serveStays)
-	endangeredRoute.Serve(h.Relay, s.serveEndangered)
 	s.guard.Serve()
 	return s, nil
 }
@@ -108,6 +108,10 @@ func (s *Storage) Start() {
 	})
 	kept := h.Jobs.Add(jobs.Kind{Name: "describe kept images", Routine: true, Every: idleTimeouts * h.PeerTimeout, Gap: h.PeerTimeout / 10}, s.describeKept)
 	s.Directory.Watch(kept.Wake)
+	h.Stores.UseDirectory(func(id record.VolumeID) bool {
+		listed, _ := s.Directory.Metadata().Volume(id)
+		return listed.State == directory.Gone && !listed.Pending
+	})
 	h.Jobs.Add(jobs.Kind{Name: "delete logs", Routine: true, Every: sweepTimeouts * h.PeerTimeout}, func(ctx context.Context) error {
 		h.Stores.Sweep()
 		_ = s.closeDrainedStores(ctx, s.Draining()) // the next run tries again

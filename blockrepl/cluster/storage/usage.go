@@ -70,7 +70,7 @@ func (s *Storage) outlookOf(st *stores.Store) reclaim.Outlook {
 			continue
 		}
 		for _, b := range v.PointInTime().Snapshots() {
-			o.Add(v.Name(), v.SnapshotStore.BytesOf(b), b.Automatic(), b.Held())
+			o.Add(v.Name(), v.SnapshotStore.BytesOf(b), b.Automatic())
 		}
 		if log := v.Journal(); log != nil && st.Space.Log.Dir == st.Space.Snapshots.Dir {
 			o.Yields += log.Bytes()

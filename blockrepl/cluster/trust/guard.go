@@ -30,12 +30,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 const (
-	// startWait is how long after its start a server asks a majority for revocations before it admits a certificate.
-	// After that it relies on its own copy of the directory, so that clients can still reach a server that is alone.
+	// startWait is how long after its start a server holds a certificate's request while it waits for a majority.
 	startWait = 5 * time.Second
 	startPoll = 20 * time.Millisecond
 )
@@ -45,6 +45,7 @@ type Directory interface {
 	Metadata() *directory.Metadata
 	Watch(wake func())
 	Merged() bool
+	Informed() bool
 	Voters() []record.ServerID
 	Put(...directory.Entry) error
 	Commit(ctx context.Context, force bool, entries ...directory.Entry) error
@@ -128,7 +129,7 @@ func (e *RefusedError) Next() string {
 		return fmt.Sprintf("that machine has left the cluster: stop it; to use it again, type `blockrepl server invite` with a new id in place of %s", e.Name)
 	}
 	if e.Role == client.HolderServer {
-		return fmt.Sprintf("to let the server back in, make a new certificate with `blockrepl cert create --for-server %s=HOST`, install it and reload; or invite a new machine as %[1]s", e.Name)
+		return fmt.Sprintf("to let the server back in, make a new certificate with `%v`, install it and reload; or invite a new machine as %s", finding.Run("cert create", "--for-server", e.Name+"=HOST"), e.Name)
 	}
 	return fmt.Sprintf("make a new one with `%s`", client.Holder{Role: e.Role, Name: e.Name}.CreateCommand(e.projects))
 }
@@ -188,14 +189,26 @@ func (g *Guard) ProjectsOf(c *x509.Certificate) []string {
 	return g.opt.Directory.Metadata().CertifiedProjects(client.ProjectsOf(c), serial.Issued(c))
 }
 
-// Admit is like Check, but a server that has just started first asks a majority, since it may have missed a revocation.
+// ErrUninformed means that a server cannot know whether a certificate was revoked while the server was down.
+var ErrUninformed = finding.Errorf("this server has reached no majority of the servers since it started, so it cannot know which certificates are revoked; "+
+	"start the other servers; or, for each that is gone for good, type on this server's host: %v", finding.Run("server retire", "ID", "--no-majority"))
+
+// Admit is like Check, but a server that may have missed a revocation first asks a majority. Without one it returns
+// ErrUninformed, except for a server's certificate, whose renewal may be what the majority waits for.
 func (g *Guard) Admit(ctx context.Context, c *x509.Certificate) error {
-	if left := g.began + startWait - g.opt.Clock(); c != nil && left > 0 {
-		ctx, cancel := context.WithTimeout(ctx, left)
-		defer cancel()
-		keys := append(describe(c).Keys(), describe(c).IssuanceKey()) // the last one, so that a use does not look like the first
-		for g.Check(c) == nil && g.opt.Directory.Refresh(ctx, keys) != nil && clock.Sleep(ctx, startPoll) {
+	if c == nil || g.opt.Directory.Informed() {
+		return g.Check(c)
+	}
+	keys := append(describe(c).Keys(), describe(c).IssuanceKey()) // the last one, so that a use does not look like the first
+	unsure := func() bool { return g.Check(c) == nil && g.opt.Directory.Refresh(ctx, keys) != nil }
+	for unsure() {
+		if g.opt.Clock() < g.began+startWait && clock.Sleep(ctx, startPoll) {
+			continue
 		}
+		if err := g.Check(c); err != nil || client.HolderOf(c).Role == client.HolderServer {
+			return err
+		}
+		return ErrUninformed
 	}
 	return g.Check(c)
 }

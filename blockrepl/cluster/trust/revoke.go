@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -36,12 +37,12 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 	report.Unseen = r.Serial == "" && !g.hasSeen(r) // before the revocation closes the connections
 	report.Revocation = listed(r)
 	report.Revoked, report.Remaining = effectOf(g.opt.Directory.Metadata(), r, g.opt.Wall())
-	if err := g.commit(ctx, r, q.Force || q.NoMajority, q.DryRun); err != nil || q.DryRun {
+	if err := g.commit(ctx, r, q.NoMajority, q.DryRun); err != nil || q.DryRun {
 		return report, err
 	}
 	g.sweep() // close the revoked connections before the command returns
 	g.opt.Logger.Info("certificate revoked", "role", r.Role, "name", r.Name)
-	g.opt.Emit(client.StateChange{Kind: client.EventCertificateRevoked, Text: "revoked " + report.Revocation.Text(), Args: map[string]string{"role": r.Role, "name": r.Name}})
+	g.opt.Emit(client.StateChange{Kind: client.EventCertificateRevoked, Text: "revoked " + wording.Revoked(&report.Revocation), Args: map[string]string{"role": r.Role, "name": r.Name}})
 	for _, p := range g.opt.Peers() {
 		if !p.Linked() && (r.Role != directory.ServerRole || r.Name != p.ID.String()) {
 			report.Away = append(report.Away, p.ID.String())
@@ -83,7 +84,7 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	}
 	var agreed bool
 	r.Until, agreed = g.now(ctx)
-	if !agreed && !q.Force && !q.IgnoreClocks {
+	if !agreed && !q.IgnoreClocks {
 		return r, fault.Because(client.CauseNeedsOverride, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --ignore-clocks, which also revokes every certificate that %s is issued until %s",
 			q.Name, r.Until.UTC().Format(time.RFC3339)))
 	}

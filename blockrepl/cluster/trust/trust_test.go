@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -24,15 +25,17 @@ var a, b = record.MustServerID("a"), record.MustServerID("b")
 
 // table is the directory of server a, whose peers have the entries in missed.
 type table struct {
-	now     atomic.Pointer[directory.Metadata]
-	changed func()
-	missed  []directory.Entry
-	linked  time.Time // from when on a majority answers
+	now      atomic.Pointer[directory.Metadata]
+	changed  func()
+	missed   []directory.Entry
+	informed bool
+	linked   time.Time // from when on a majority answers
 }
 
 func (d *table) Metadata() *directory.Metadata { return d.now.Load() }
 func (d *table) Watch(wake func())             { d.changed = wake }
 func (d *table) Merged() bool                  { return true }
+func (d *table) Informed() bool                { return d.informed }
 func (d *table) Voters() []record.ServerID     { return []record.ServerID{a} }
 
 func (d *table) Put(entries ...directory.Entry) error {
@@ -125,8 +128,16 @@ func TestStartedServerAsksBeforeItAdmits(t *testing.T) {
 			t.Error("a certificate that was revoked while the server was down is admitted")
 		}
 		d.linked = began.Add(time.Hour)
-		if err := g.Admit(t.Context(), issued("client", "web", -time.Hour)); err != nil || time.Since(began) > startWait {
-			t.Errorf("a server that is alone: %v after %v", err, time.Since(began))
+		web := issued("client", "web", -time.Hour)
+		if err := g.Admit(t.Context(), web); !errors.Is(err, ErrUninformed) || time.Since(began) > startWait {
+			t.Errorf("a server that is alone since its start: %v after %v", err, time.Since(began))
+		}
+		if err := g.Admit(t.Context(), issued("server", "b", -time.Hour)); err != nil {
+			t.Errorf("a server's certificate cannot be renewed: %v", err)
+		}
+		d.informed = true
+		if err := g.Admit(t.Context(), web); err != nil {
+			t.Errorf("a server that has lost its majority: %v", err)
 		}
 	})
 }
@@ -205,7 +216,7 @@ func TestTwoClocksThatDisagreeRevokeOnlyByForce(t *testing.T) {
 		if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "db"}); err == nil || g.Check(db) != nil {
 			t.Errorf("without force: %v", err)
 		}
-		if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "db", Force: true}); err != nil || g.Check(db) == nil {
+		if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "db", NoMajority: true, IgnoreClocks: true}); err != nil || g.Check(db) == nil {
 			t.Errorf("with force: %v", err)
 		}
 	})
@@ -254,7 +265,7 @@ func TestSilentDoorIsListedOnceItsCertificateEndsSoon(t *testing.T) {
 			t.Fatalf("a door with a valid certificate is listed: %v", err)
 		}
 		time.Sleep(year - 24*time.Hour)
-		if notes := client.CertificateNotes(g.AddSilentDoors(nil)); len(notes) != 1 || notes[0].State != client.CertificateDue {
+		if notes := wording.CertificateNotes(g.AddSilentDoors(nil)); len(notes) != 1 || notes[0].State != client.CertificateDue {
 			t.Errorf("got the notes %+v", notes)
 		}
 		if found := g.AddSilentDoors(nil)[0].Findings; len(found) != 1 || found[0].Next.Steps[1].If != "b is gone for good" {

@@ -31,8 +31,8 @@ type Ballots[T any] struct {
 	Promised func(*T) Ballot
 }
 
-// Promise is the entry with the highest ballot that was promised for a setting. It is an entry of its own, so that the
-// setting's entry merges alike on servers of 0.5.0, and so that a server can vote on a kind that it does not know.
+// Promise is the entry with the highest ballot that was promised for a setting. It is an entry of its own, so that a
+// server can vote on a kind that it does not know.
 //
 // Such a setting records only the number of its ballot, so two commands must never both win one number. Two promises of
 // one number therefore merge into a contested one, which overtakes both. The commands' majorities share a server, and

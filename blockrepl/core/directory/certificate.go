@@ -38,7 +38,6 @@ type Revocation struct {
 func init() {
 	Define(Kind[Revocation]{
 		Name:  "revoked",
-		Since: Since040,
 		Key:   (*Revocation).key,
 		Check: (*Revocation).check,
 		Merge: func(a, b *Revocation) Revocation { return *Later(a.Until.Compare(b.Until), a, b) },
@@ -115,7 +114,6 @@ type Credential struct {
 func init() {
 	Define(Kind[Credential]{
 		Name:  "credential",
-		Since: Since040,
 		Key:   func(c *Credential) Key { return CredentialKey(c.Server) },
 		Check: (*Credential).check,
 		Merge: (*Credential).merge,

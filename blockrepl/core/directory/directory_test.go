@@ -139,6 +139,25 @@ func TestOneSideOfASplitBrainCannotDismissTheOthersWitness(t *testing.T) {
 	}
 }
 
+func TestForcedPromotionOfACopyInSyncIsNoSplitBrain(t *testing.T) {
+	own := roster.Roster{Members: roster.Members(roster.Copy, a, b), InSync: []roster.Server{{ID: a}, {ID: b}}}
+	for _, row := range []struct {
+		seat   Seat
+		forked bool
+	}{
+		{Seat{ID: b, Role: roster.Copy}, false},
+		{Seat{ID: b, Role: roster.Copy, Voteless: true}, true},
+		{Seat{ID: b, Role: roster.Copy, Incarnation: record.Incarnation{1}}, true},
+		{Seat{ID: b, Role: roster.Witness}, true},
+		{Seat{ID: c, Role: roster.Copy}, true},
+	} {
+		forced := Seats{Members: []Seat{row.seat}, Evicted: []record.ServerID{a}, Forks: []uint64{7}}
+		if got := forced.ForkedFrom(&own, a); got != row.forked {
+			t.Errorf("%+v: got %v, want %v", row.seat, got, row.forked)
+		}
+	}
+}
+
 func TestResolutionDismissesAMemberThatOnlyTheLosingSideKnew(t *testing.T) {
 	own := roster.Roster{Epoch: record.Epoch{Counter: 2, Server: a}, Members: roster.Members(roster.Copy, a, c), Forks: []roster.Fork{{ID: 1}}}
 	v := Volume{Seats: Seats{Members: []Seat{{ID: a}, {ID: b}}, Forks: []uint64{2}}}

@@ -23,8 +23,7 @@ type Key string
 // EntryBytesMax bounds the encoding of an entry, unless its kind is Large.
 const EntryBytesMax = 16 << 10
 
-// largeEntryBytesMax bounds the encoding of an entry whose kind is Large. It stays below the longest line that a
-// server of 0.4.0 can skip in the directory's file.
+// largeEntryBytesMax bounds the encoding of an entry whose kind is Large.
 const largeEntryBytesMax = 60 << 10
 
 // EntryOf returns the entry that holds a value of a registered kind.
@@ -67,18 +66,12 @@ func (e Entry) kind() anyKind {
 // Key returns the entry's key.
 func (e Entry) Key() Key { return e.kind().key(e.value()) }
 
-// Since returns the first release whose servers accept the entry.
-func (e Entry) Since() Release {
-	_, since, _ := e.kind().traits()
-	return since
-}
-
 // MarshalJSON implements json.Marshaler. An entry is an object with one field, which is named after its kind.
 func (e Entry) MarshalJSON() ([]byte, error) {
 	if e.kind() == nil {
 		return []byte("{}"), nil
 	}
-	name, _, _ := e.kind().traits()
+	name, _ := e.kind().traits()
 	if u := As[unknown](e); u != nil {
 		name = u.kind
 	}
@@ -110,7 +103,7 @@ func (e Entry) Check() error {
 		return errors.New("an entry of the cluster's directory must be of exactly one kind")
 	}
 	bytesMax := EntryBytesMax
-	if _, _, large := kind.traits(); large {
+	if _, large := kind.traits(); large {
 		bytesMax = largeEntryBytesMax
 	}
 	err := kind.check(e.value())

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -18,7 +19,7 @@ const (
 )
 
 // Claim is a command's request to lock a name for a volume. A claim also keeps the retirement of a server from running
-// concurrently with a command that makes the same server a member of a volume. Servers of 0.3.0 lock only the name.
+// concurrently with a command that makes the same server a member of a volume.
 type Claim struct {
 	Name    string          `json:"name"`
 	Volume  record.VolumeID `json:"volume"`
@@ -77,9 +78,9 @@ func (e *TakenError) Error() string {
 	case !e.Leaving.IsZero():
 		return fmt.Sprintf("a command at server %s is retiring server %s; try again when it has ended", e.By, e.Leaving)
 	case !e.Joining.IsZero():
-		return fmt.Sprintf("server %s is making server %s a member of a volume; see `blockrepl status`, then try again", e.By, e.Joining)
+		return fmt.Sprintf("server %s is making server %s a member of a volume; see `%v`, then try again", e.By, e.Joining, finding.Run("status"))
 	case e.Holder == nil:
-		return fmt.Sprintf("another command at server %s is taking the name %s; see `blockrepl volume list`, then try again", e.By, e.Name)
+		return fmt.Sprintf("another command at server %s is taking the name %s; see `%v`, then try again", e.By, e.Name, finding.Run("volume list"))
 	}
 	return fmt.Sprintf("the volume with uuid %s has the name %s", e.Holder.ID, e.Name)
 }

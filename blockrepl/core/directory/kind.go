@@ -7,24 +7,13 @@ import (
 	"slices"
 )
 
-// Release says which servers can read a kind of entry.
-type Release uint8
-
-// The releases that differ in the kinds that they read.
-const (
-	Since060 Release = iota // every new kind: servers from 0.6.0 on keep even a kind that they do not know
-	Since050
-	Since040
-)
-
 // Kind describes the entries that hold a T. Its functions are pure, and only Ballots.Stamp modifies its argument.
 //
 // A new kind must suit the servers that do not know it (rule N12). Its JSON has a string "id" and a number "version",
 // its Key is KeyOf(Name, id), and its Merge keeps the higher version, or else the greater one by CompareEncoded.
 type Kind[T any] struct {
 	Name  string // the one field of the entry's JSON
-	Since Release
-	Large bool // the encoding may exceed EntryBytesMax
+	Large bool   // the encoding may exceed EntryBytesMax
 	Key   func(*T) Key
 	// Check validates a value from a peer or from disk.
 	Check func(*T) error
@@ -46,7 +35,7 @@ type Kind[T any] struct {
 
 // anyKind is a Kind without its type parameter. Each value is a *T.
 type anyKind interface {
-	traits() (name string, since Release, large bool)
+	traits() (name string, large bool)
 	blank() any
 	key(value any) Key
 	check(value any) error
@@ -79,11 +68,11 @@ func Kinds() []string { return slices.Sorted(maps.Keys(kindsByName)) }
 // KindOf returns the kind that was registered for T. The caller must not modify it.
 func KindOf[T any]() *Kind[T] { return kindsByType[reflect.TypeFor[*T]()].(*Kind[T]) }
 
-func (k *Kind[T]) traits() (string, Release, bool) { return k.Name, k.Since, k.Large }
-func (k *Kind[T]) blank() any                      { return new(T) }
-func (k *Kind[T]) key(value any) Key               { return k.Key(value.(*T)) }
-func (k *Kind[T]) check(value any) error           { return k.Check(value.(*T)) }
-func (k *Kind[T]) merge(a, b any) Entry            { return EntryOf(k.Merge(a.(*T), b.(*T))) }
+func (k *Kind[T]) traits() (string, bool) { return k.Name, k.Large }
+func (k *Kind[T]) blank() any             { return new(T) }
+func (k *Kind[T]) key(value any) Key      { return k.Key(value.(*T)) }
+func (k *Kind[T]) check(value any) error  { return k.Check(value.(*T)) }
+func (k *Kind[T]) merge(a, b any) Entry   { return EntryOf(k.Merge(a.(*T), b.(*T))) }
 
 func (k *Kind[T]) overtakes(stored, sent any) bool {
 	return k.Overtakes != nil && k.Overtakes(stored.(*T), sent.(*T))

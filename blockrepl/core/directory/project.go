@@ -32,7 +32,7 @@ type Project struct {
 }
 
 // ProjectList is the one entry that holds all projects (rule N9). A merge keeps one whole list, so it cannot combine
-// patterns that overlap. Servers of 0.4.0 cannot read this entry.
+// patterns that overlap.
 type ProjectList struct {
 	Promised Ballot    `json:"promised"` // the higher one wins a merge
 	Version  Ballot    `json:"version,omitzero"`
@@ -46,7 +46,6 @@ type ProjectList struct {
 func init() {
 	Define(Kind[ProjectList]{
 		Name:      "projects",
-		Since:     Since050,
 		Key:       func(*ProjectList) Key { return ProjectsKey },
 		Check:     (*ProjectList).check,
 		Large:     true,

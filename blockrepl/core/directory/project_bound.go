@@ -10,7 +10,7 @@ import (
 )
 
 // ProjectBound is the bound on the disk space of a project's snapshots, history and removed volumes, or on its backups.
-// It is an entry of its own, because a server of 0.5.0 would drop a new field of the list of projects.
+// It is an entry of its own, and no field of the list of projects.
 type ProjectBound struct {
 	ID string `json:"id"` // the project's, with archiveSuffix for the bound on its backups
 	// Version is when an admin set the bound, in microseconds since 1970, so that it means the same in every cluster. The
@@ -73,12 +73,16 @@ func (t *Metadata) latestBound(id, suffix string, defaultBytes int64) ProjectBou
 	return latest
 }
 
-// For returns what the bound means for project p, without any use.
+// For returns what the bound means for project p, without any use. A project of release 0.5.0 has no entry, and so no
+// bound until an admin sets one, because the default could delete what the project has retained since.
 func (b ProjectBound) For(p Project) client.ProjectRetained {
-	if b.Bytes != client.DefaultRetained {
+	switch {
+	case b.Version == 0:
+		return client.ProjectRetained{Default: true}
+	case b.Bytes != client.DefaultRetained:
 		return client.ProjectRetained{BoundBytes: b.Bytes}
 	}
-	return client.ProjectRetained{BoundBytes: 2 * min(p.Quota.SizeBytes, math.MaxInt64/2), Default: true, Lenient: b.Version == 0}
+	return client.ProjectRetained{BoundBytes: 2 * min(p.Quota.SizeBytes, math.MaxInt64/2), Default: true}
 }
 
 // TeamOf returns the project against whose share of a counted limit the volume of that name counts. It returns "" for

@@ -10,7 +10,7 @@ import (
 )
 
 // ProjectJoin says that two ids mean one project, because two clusters have each created that project. It is an entry
-// of its own, because a server of 0.5.0 would drop a new field of the list of projects.
+// of its own, and no field of the list of projects.
 type ProjectJoin struct {
 	Pair    string `json:"id"` // the lower id, a dash, and the higher id
 	Version uint64 `json:"version"`

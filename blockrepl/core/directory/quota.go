@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/sizes"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -48,16 +49,16 @@ func (e *QuotaError) Error() string {
 	amount := func(n int64) string { return strconv.FormatInt(n, 10) }
 	quota := amount(e.Limit) + " " + e.Quota
 	free := "remove a volume"
-	flag := "--max-" + e.Quota + " N"
+	raise := finding.Run("project set", e.Project, "--max-volumes", "N")
 	switch e.Quota {
 	case client.QuotaSnapshots:
-		free = "remove a snapshot"
+		free, raise = "remove a snapshot", finding.Run("project set", e.Project, "--max-snapshots", "N")
 	case client.QuotaSize:
 		amount = func(n int64) string { return sizes.Format(n, sizes.KiB, sizes.PiB, math.Ceil) }
 		quota = amount(e.Limit) + " for the sizes of its volumes"
-		flag = "--quota SIZE"
+		raise = finding.Run("project set", e.Project, "--quota", "SIZE")
 	}
-	advice := cmp.Or(e.Advice, fmt.Sprintf("%s of the project, or have an admin type: blockrepl project set %s %s", free, e.Project, flag))
+	advice := cmp.Or(e.Advice, fmt.Sprintf("%s of the project, or have an admin type: %v", free, raise))
 	return fmt.Sprintf("project %s has a quota of %s, uses %s, and this command needs %s more; %s", e.Project, quota, amount(e.Used), amount(e.Wanted), advice)
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -19,8 +20,7 @@ type Server struct {
 	Cordon Cordon `json:"cordon,omitzero"`
 }
 
-// Cordon is the part of a server's entry that `server cordon` changes. Servers of 0.3.0 drop it, and their entry then
-// loses in a merge.
+// Cordon is the part of a server's entry that `server cordon` changes.
 type Cordon struct {
 	Version uint64    `json:"version"`
 	Lasting bool      `json:"lasting,omitempty"` // the server is cordoned until a command ends that
@@ -60,14 +60,14 @@ type Profile struct {
 	Door        bool               `json:"door,omitempty"` // the server is a door (proxy), and holds no volumes
 	Draining    bool               `json:"draining,omitempty"`
 	Older       bool               `json:"older,omitempty"` // a server of 0.3.0 wrote this for a peer of 0.2.0
-	// Wire is the newest version of the protocol between servers that the server speaks. Release 0.4.0 leaves it 0.
+	// Wire is the newest version of the protocol between servers that the server speaks. It is 0 in an entry
+	// that release 0.4.0 or an older one has stored.
 	Wire uint16 `json:"wire,omitempty"`
 }
 
 func init() {
 	Define(Kind[Server]{
 		Name:      "server",
-		Since:     Since040,
 		Key:       func(s *Server) Key { return ServerKey(s.ID) },
 		Check:     (*Server).check,
 		Merge:     (*Server).merge,
@@ -101,6 +101,19 @@ func (s Server) Votes() bool { return !s.Door && s.State != Retired && !s.Awaite
 // Awaited reports whether the server was added to the cluster, but has yet to fetch the directory from a majority and
 // announce itself. Until then it has no vote.
 func (s Server) Awaited() bool { return s.State == Invited && s.Version == 0 }
+
+// IsBehind reports whether the server runs an earlier release than this program, given the link to it. Without a link
+// its last announcement counts, so a server that is down holds back what is new until it is upgraded or retired. A
+// server that has never announced itself is not behind.
+func (s Server) IsBehind(l Link) bool {
+	switch {
+	case s.State == Retired:
+		return false
+	case l.Wire != 0:
+		return l.Wire < wire.Version
+	}
+	return s.Version > 0 && s.Wire < wire.Version
+}
 
 func (s Standing) compare(o Standing) int {
 	return cmp.Or(cmp.Compare(s.Change, o.Change), cmp.Compare(slices.Index(serverStates, s.State), slices.Index(serverStates, o.State)),

@@ -13,15 +13,19 @@ type Link struct {
 	// Shaky is set while this connection and the previous one have both been short-lived, as when the peer is in a
 	// crash loop.
 	Shaky bool
+	Wire  uint16 // the protocol version on the current connection
 }
 
 // Seen describes a server of the cluster, and this server's current link to it.
 type Seen struct {
 	ID record.ServerID
 	Link
-	Self  bool
-	Votes bool // it counts toward a majority of the cluster
-	Door  bool // the server is a door (proxy), and holds no volumes
+	Self   bool
+	Votes  bool // it counts toward a majority of the cluster
+	Door   bool // the server is a door (proxy), and holds no volumes
+	Behind bool // it runs an earlier release than this server; see Server.IsBehind
+	// Upgraded is set only for this server itself; see View.Upgraded.
+	Upgraded bool
 }
 
 // Linked reports whether the server is this one, or has a link.
@@ -50,6 +54,13 @@ func (v View) Where(test func(Seen) bool) (ids []record.ServerID) {
 func (v View) Peers() View {
 	return slices.DeleteFunc(slices.Clone(v), func(s Seen) bool { return s.Self })
 }
+
+// Behind returns the servers that still run an earlier release.
+func (v View) Behind() []record.ServerID { return v.Where(func(s Seen) bool { return s.Behind }) }
+
+// Upgraded is the gate for all that the previous release cannot handle. It opens when this server has heard from a
+// majority and no server is behind, and it never closes again.
+func (v View) Upgraded() bool { return slices.ContainsFunc(v, func(s Seen) bool { return s.Upgraded }) }
 
 // Of returns a server, and false if the cluster has none with that id.
 func (v View) Of(id record.ServerID) (Seen, bool) {

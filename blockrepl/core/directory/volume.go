@@ -29,15 +29,17 @@ type Volume struct {
 	// server of 0.3.0.
 	Removal uint64 `json:"removal,omitempty"`
 	// Overruled is the epoch through which the operator has abandoned all of the volume's rosters; see
-	// roster.Roster.Overruled. The larger value wins a merge. A master of 0.3.0 leaves it zero.
+	// roster.Roster.Overruled. The larger value wins a merge. It is zero in an entry of 0.3.0.
 	Overruled record.Epoch `json:"overruled,omitzero"`
 	// Terms holds the latest changes of Naming with their times, and the origin of a clone or a recovered volume. The
-	// archive keeps the older ones. Merging takes the union, because a server of 0.4.0 drops the field.
+	// archive keeps the older ones. Merging takes the union, because an entry that 0.4.0 has stored lacks the field.
 	Terms []terms.Event `json:"terms,omitempty"`
 	// Charge is zero in a cluster that has never had a project.
 	Charge Charge `json:"charge,omitzero"`
 	// Replaces is the partial volume whose place a finished clone or restore takes in its project, or zero.
 	Replaces record.VolumeID `json:"replaces,omitzero"`
+	// Bars holds what the volume has left on the names that it gave up. It is written only once the upgrade's gate is open.
+	Bars []NameBars `json:"bars,omitempty"`
 }
 
 // termsMax bounds the changes of Naming that Volume.Terms keeps.
@@ -64,7 +66,7 @@ type Naming struct {
 	// removal. While it is set, no other volume can take this volume's names.
 	Pending bool `json:"pending,omitempty"`
 	// Project is the id of the project that had the volume when it was removed, or "". It means nothing while the volume
-	// lives. Servers of 0.4.0 drop it, and their entry then loses in a merge.
+	// lives. An entry that 0.4.0 has stored lacks it, and loses in a merge.
 	Project string `json:"project,omitempty"`
 }
 
@@ -151,10 +153,16 @@ func (s Seats) Blocks(chosen func(record.ServerID) bool) bool {
 
 // ForkedFrom reports whether server id, whose roster is own, may be on the other side of a split brain from the members
 // in s. That is so if id's side was forced to lead without those members, or their side without id. It includes a
-// witness or a lagging copy that id's side has added since.
+// witness or a lagging copy that id's side has added since. A promotion that was forced without id has parted nothing
+// once a copy that is in sync on id's side votes on theirs, because that copy had all that id's side has committed.
 func (s Seats) ForkedFrom(own *roster.Roster, id record.ServerID) bool {
 	if n := len(own.Forks); n > 0 && !slices.Contains(s.Forks, own.Forks[n-1].ID) {
 		return true
+	}
+	if slices.ContainsFunc(s.Members, func(m Seat) bool {
+		return m.Role == roster.Copy && !m.Voteless && slices.Contains(own.InSync, roster.Server{ID: m.ID, Incarnation: m.Incarnation})
+	}) {
+		return false
 	}
 	n := len(s.Forks)
 	_, member := own.Member(id)
@@ -219,7 +227,6 @@ func NamingIn(r *roster.Roster) (n Naming, ok bool) {
 func init() {
 	Define(Kind[Volume]{
 		Name:      "volume",
-		Since:     Since040,
 		Key:       func(v *Volume) Key { return VolumeKey(v.ID) },
 		Check:     (*Volume).check,
 		Merge:     (*Volume).merge,
@@ -238,7 +245,7 @@ func (v *Volume) merge(o *Volume) Volume {
 	return Volume{ID: v.ID, Naming: Later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), SectionName: max(v.SectionName, o.SectionName),
 		Removal: max(v.Removal, o.Removal), Overruled: slices.MaxFunc([]record.Epoch{v.Overruled, o.Overruled}, record.Epoch.Compare),
 		Seats: Later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats), Terms: terms.Newest(terms.Merge(v.Terms, o.Terms), termsMax),
-		Charge: mergeCharges(v.Charge, o.Charge), Replaces: laterID(v.Replaces, o.Replaces)}
+		Charge: mergeCharges(v.Charge, o.Charge), Replaces: laterID(v.Replaces, o.Replaces), Bars: mergeBars(v.Bars, o.Bars)}
 }
 
 func (v *Volume) overtakes(o *Volume) bool {
@@ -254,6 +261,7 @@ const (
 	holdsName   = "holds "   // one of Naming.Names
 	recordsName = "records " // Name or SectionName, in any state
 	everNamed   = "ever "    // one of AllNames
+	barsName    = "bars "    // a name in Bars
 )
 
 // AllNames returns the volume's present name and the former ones that its entry still has, sorted.
@@ -276,6 +284,9 @@ func (v *Volume) indexWords() []string {
 	}
 	for _, name := range v.AllNames() {
 		words = append(words, everNamed+name)
+	}
+	for _, b := range v.Bars {
+		words = append(words, barsName+b.Name)
 	}
 	return words
 }

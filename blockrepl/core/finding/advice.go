@@ -1,6 +1,7 @@
 package finding
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -10,7 +11,8 @@ import (
 
 var placeholder = regexp.MustCompile(`\b(ADDRESS|DATA|FILE|HOST|ID|NAME|NEW|SERVER|SIZE|TAGS|URL|VOLUME)\b`)
 
-// Run returns the advice to run an operation, such as Run("volume promote", "db", "--server", "b").
+// Run returns the advice to run an operation, such as Run("volume promote", "db", "--server", "b"). A
+// refusal includes it with the verb %v. A test of package commands has the command line parse each call of Run.
 func Run(operation string, arguments ...string) client.Advice {
 	step := client.AdviceStep{Operation: operation, Arguments: arguments}
 	for _, word := range arguments {
@@ -24,16 +26,40 @@ func Manual(text string) client.Advice { return client.Advice{Text: text} }
 
 // Advise is like fmt.Sprintf. An argument that is a client.Advice gives its text to a verb %v, and its steps to the
 // result.
-func Advise(format string, args ...any) (advice client.Advice) {
-	values := slices.Clone(args)
-	for i, arg := range args {
+func Advise(format string, args ...any) client.Advice {
+	return client.Advice{Text: fmt.Sprintf(format, args...), Steps: stepsIn(args)}
+}
+
+func stepsIn(args []any) (steps []client.AdviceStep) {
+	for _, arg := range args {
 		if part, ok := arg.(client.Advice); ok {
-			values[i] = part.Text
-			advice.Steps = append(advice.Steps, part.Steps...)
+			steps = append(steps, part.Steps...)
 		}
 	}
-	advice.Text = fmt.Sprintf(format, values...)
-	return advice
+	return steps
+}
+
+// Errorf is like fmt.Errorf, but keeps the steps of each argument that is a client.Advice; see StepsOf.
+func Errorf(format string, args ...any) error {
+	return &advisedError{fmt.Errorf(format, args...), stepsIn(args)}
+}
+
+type advisedError struct {
+	error
+	steps []client.AdviceStep
+}
+
+func (e *advisedError) Unwrap() error { return e.error }
+
+// StepsOf returns the operations that the text of err advises. The error may have come from another server.
+func StepsOf(err error) (steps []client.AdviceStep) {
+	if e, ok := errors.AsType[*advisedError](err); ok {
+		return slices.Concat(StepsOf(e.error), e.steps)
+	}
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Steps != nil {
+		return *e.Steps
+	}
+	return nil
 }
 
 // If returns "if fact: advice", where fact is something that only the operator can know.

@@ -1,9 +1,8 @@
 // Package finding makes the values that tell the operator what is wrong and what to do, and renders the texts Reason and
 // Next of volumes and servers from them. Package concern collects the findings of a whole status. Both are pure.
 //
-//	kinds.go   the kinds, with their severities
+//	kinds.go   the kinds, with their severities and headings
 //	advice.go  advice, built from operations and their arguments
-//	quote.go   advice that arrives as text
 //	volume.go  the findings of a volume
 //	server.go  the findings of a server
 package finding

@@ -13,28 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-func TestQuotedAdviceHasTheStepsThatItWasBuiltFrom(t *testing.T) {
-	for _, want := range []client.Advice{
-		Manual("upgrade blockrepl on server a"),
-		Advise("see `%v`, and wait", Run("status")),
-		Advise("rejoin: %v (`blockrepl volume remove db~1 --copy d --accept-loss` would destroy them)", Run("volume member add", "db", "d")),
-		Run("volume recover", "db", "--from", "/mnt/bob's disk (old); 2/db.img"),
-		Run("backup follow", "URL", "--volumes", "a,b"),
-		Advise("start c; %v; or see: %v", If("it is gone", Advise("%v; then: %v", Run("server heal", "c"), Run("server retire", "c"))), Run("volume member list", "db")),
-	} {
-		if got := Quote(want.Text); fmt.Sprintf("%q", fields(got)) != fmt.Sprintf("%q", fields(want)) {
-			t.Errorf("%s: got %q, want %q", want.Text, fields(got), fields(want))
-		}
-	}
-}
-
-func fields(a client.Advice) (list []any) {
-	for _, s := range a.Steps {
-		list = append(list, s.Operation, s.Arguments, s.If)
-	}
-	return list
-}
-
 func TestStepNamesItsFactAndItsPlaceholders(t *testing.T) {
 	got := If("c is lost", Run("server invite", "c", "ADDRESS"))
 	want := client.Advice{Text: "if c is lost: blockrepl server invite c ADDRESS",
@@ -44,10 +22,11 @@ func TestStepNamesItsFactAndItsPlaceholders(t *testing.T) {
 	}
 }
 
-func TestTextOfAnOlderServerSurvivesFurtherFindings(t *testing.T) {
-	s := client.ServerStatus{Server: "a", Answers: true, Reason: "one; two", Next: "mend it"}
+func TestServerShowsTheAdviceOfAllItsFindingsOnce(t *testing.T) {
+	s := client.ServerStatus{Server: "a", Answers: true}
+	AddToServer(&s, New(FullDisk, "one", Manual("mend it")), New(FullDisk, "two", Manual("mend it")))
 	AddToServer(&s, New(WrongClock, "three", Manual("set it")), New(BrokenLink, "four", None))
-	if s.Reason != "one; two; three; four" || s.Next != "mend it; set it" || len(s.Findings) != 3 || s.Findings[0].Kind != ServerTrouble {
+	if s.Reason != "one; two; three; four" || s.Next != "mend it; set it" || len(s.Findings) != 4 {
 		t.Errorf("got %+v", s)
 	}
 }

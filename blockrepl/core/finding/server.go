@@ -30,10 +30,11 @@ func (l List) AllAdvice() client.Advice {
 
 // SetAbsent stores why a server has sent no report, in place of its other findings. s.Linked must be final.
 func SetAbsent(s *client.ServerStatus, why string, next client.Advice) {
-	SetServer(s, List{New(kindOfServer(s), why, next)})
+	SetServer(s, List{New(KindOfServer(s), why, next)})
 }
 
-func kindOfServer(s *client.ServerStatus) client.FindingKind {
+// KindOfServer returns the kind of a finding about a server that has no more specific kind.
+func KindOfServer(s *client.ServerStatus) client.FindingKind {
 	switch {
 	case !s.Runs():
 		return ServerDown
@@ -45,14 +46,5 @@ func kindOfServer(s *client.ServerStatus) client.FindingKind {
 
 // AddToServer appends findings to those of a server.
 func AddToServer(s *client.ServerStatus, more ...client.Finding) {
-	SetServer(s, append(OfServer(s), more...))
-}
-
-// OfServer returns the findings of a server. A status that has only texts, because it was made for a team or by
-// release 0.5.0, has one finding.
-func OfServer(s *client.ServerStatus) List {
-	if len(s.Findings) > 0 || s.Reason == "" {
-		return slices.Clone(s.Findings)
-	}
-	return List{About(New(kindOfServer(s), s.Reason, Quote(s.Next)), client.SubjectServer, s.Server)}
+	SetServer(s, slices.Concat(s.Findings, more))
 }

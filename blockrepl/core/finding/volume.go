@@ -55,7 +55,6 @@ func (l List) AboutVolume(name string, state client.VolumeState) List {
 func SetCopy(v *client.VolumeStatus, l List) {
 	v.Findings = l.AboutVolume(v.Name, v.State)
 	v.Reason = l.Reason()
-	v.LocalReason = l.Local().Reason()
 	v.Next = l.Next().Text
 }
 
@@ -63,21 +62,7 @@ func SetCopy(v *client.VolumeStatus, l List) {
 func SetVolume(v *client.ClusterVolume, l List) {
 	v.Findings = l.AboutVolume(v.Name, v.State)
 	v.Reason = l.Reason()
-	v.Reasons = l.Reasons()
 	v.Next = l.Next().Text
-}
-
-// OfCopy returns the findings of a volume as one server sees it. The text from a server of 0.5.0 is one finding.
-func OfCopy(v *client.VolumeStatus) List {
-	return OfVolume(&client.ClusterVolume{Name: v.Name, State: v.State, Reason: v.Reason, Next: v.Next, Findings: v.Findings})
-}
-
-// OfVolume is like OfCopy for the cluster's view of a volume.
-func OfVolume(v *client.ClusterVolume) List {
-	if len(v.Findings) > 0 || v.Reason == "" && v.Next == "" {
-		return slices.Clone(v.Findings)
-	}
-	return FromReasons(v.State, v.Reason, v.Reasons).Advised(v.State, Quote(v.Next)).AboutVolume(v.Name, v.State)
 }
 
 // Advised returns the list with next as its first advice. That is for advice which answers a volume's state as a whole.
@@ -90,41 +75,5 @@ func (l List) Advised(state client.VolumeState, next client.Advice) List {
 	}
 	l = slices.Clone(l)
 	l[0].Next = next
-	return l
-}
-
-// Reasons renders the findings in the form of release 0.5.0. It returns nil if that release knows none of their kinds.
-func (l List) Reasons() (reasons []client.Reason) {
-	if !l.Has(Disk) && !l.Has(OutOfSync) {
-		return nil
-	}
-	for _, f := range l {
-		r := client.Reason{Text: f.Text}
-		switch f.Kind {
-		case Disk:
-			r = client.Reason{Kind: client.ReasonDisk, Server: f.Server, Disk: f.Disk, Text: f.Text, Next: f.Next.Text}
-		case OutOfSync:
-			r = client.Reason{Kind: client.ReasonOutOfSync, Server: f.Server, Text: f.Text}
-		}
-		reasons = append(reasons, r)
-	}
-	return reasons
-}
-
-// FromReasons converts a text of release 0.5.0 into at least one finding. parts are the text's parts, if it has any.
-func FromReasons(state client.VolumeState, text string, parts []client.Reason) (l List) {
-	if len(parts) == 0 {
-		parts = []client.Reason{{Text: text}}
-	}
-	for _, r := range parts {
-		kind := client.FindingKind(r.Kind)
-		if kind == "" {
-			kind = KindOfState(state)
-		}
-		f := New(kind, r.Text, Quote(r.Next))
-		f.Server = r.Server
-		f.Disk = r.Disk
-		l = append(l, f)
-	}
 	return l
 }

@@ -18,7 +18,10 @@ type Disk struct {
 	Tags       []string `json:"tags,omitempty"` // in addition to those of its server
 	TotalBytes int64    `json:"total_bytes"`    // 0: unknown, which ranks as full
 	FreeBytes  int64    `json:"free_bytes"`     // free space, minus the reserve and what incoming copies will take
-	SizeBytes  int64    `json:"size_bytes"`     // promised space: the sum of the full sizes of its copies
+	SizeBytes  int64    `json:"size_bytes"`     // promised space: the full sizes of its copies, with shared blocks counted once
+	// FormerBytes is the space of the copies that have left the server, which go when space is needed. It does not count as
+	// used, or balancing would go on emptying the disk. Only the planner of Level fills it in.
+	FormerBytes int64 `json:"-"`
 	// Overcommit limits SizeBytes, as a multiple of TotalBytes. Zero means no limit.
 	Overcommit float64 `json:"overcommit,omitempty"`
 	// Unfit is why the disk accepts nothing, such as "failed disk", or "".
@@ -68,39 +71,12 @@ func CheckOvercommit(limit float64) error {
 	return nil
 }
 
-// fullness returns the used or the promised fraction of the disk, whichever is larger, in units of 1/fullnessSteps.
-func (d *Disk) fullness() int {
-	if d.TotalBytes <= 0 {
-		return fullnessSteps
-	}
-	return int(fullnessSteps * float64(max(d.TotalBytes-d.FreeBytes, d.SizeBytes)) / float64(d.TotalBytes))
-}
-
-// share returns the fraction of the disk that is promised to copies, with extra bytes added. Unlike the used space, it
-// drops as soon as a copy has moved away.
-func (d *Disk) share(extra int64) float64 {
-	return float64(d.SizeBytes+extra) / float64(max(d.TotalBytes, 1))
-}
-
-// share is like Disk.share, but treats the server's whole storage as one disk.
-func (l *Load) share(extra int64) float64 {
-	return (&Disk{TotalBytes: l.TotalBytes, SizeBytes: l.SizeBytes}).share(extra)
-}
-
-// with returns the disk's figures after it has received a copy of that full size and that much data.
-func (d Disk) with(sizeBytes, dataBytes int64) *Disk {
-	d.SizeBytes += sizeBytes
-	d.FreeBytes -= dataBytes
-	return &d
-}
-
-// AllDisks returns the server's disks. For a server that lists none, it returns one default disk with the sizes in the
-// server's Load.
+// AllDisks returns the server's disks. For a server that lists none, it returns one default disk of unknown size.
 func (s *Server) AllDisks() []Disk {
 	if len(s.Disks) > 0 {
 		return s.Disks
 	}
-	return []Disk{{Name: DefaultDisk, Tags: s.DiskTags, TotalBytes: s.TotalBytes, FreeBytes: s.FreeBytes, SizeBytes: s.SizeBytes}}
+	return []Disk{{Name: DefaultDisk, Tags: s.DiskTags}}
 }
 
 // FindDisk returns the disk with that name, or nil.
@@ -117,7 +93,7 @@ func FindDisk(disks []Disk, name string) *Disk {
 // The disk must be fit, have the tags that the server lacks, have space for the data, and stay within its overcommit
 // limit. A disk without a limit must be as large as the volume. A heal may break these last two rules if no disk keeps
 // them; Disk.Excess then says by how much. NearDisk comes first, then a disk with free space for the whole volume, then
-// the disk that is least full afterwards. The choice is deterministic, so the server that creates the image picks the
+// the disk that is least full afterwards (fill.go). The choice is deterministic, so the server that creates the image picks the
 // same disk that the cluster assumed when it chose that server.
 func ChooseDisk(disks []Disk, serverTags []string, q Request) (Disk, error) {
 	if d := FindDisk(disks, q.ReservedDisk); q.ReservedDisk != "" && d != nil && d.Unfit == "" && !d.Draining {
@@ -146,9 +122,7 @@ func (q *Request) compareDisks(a, b *Disk) int {
 		}
 		return d.strain(q.SizeBytes)
 	}
-	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Excess(q.SizeBytes), b.Excess(q.SizeBytes)),
-		cmp.Compare(a.with(q.SizeBytes, q.Bytes).fullness(), b.with(q.SizeBytes, q.Bytes).fullness()),
-		cmp.Compare(a.share(q.SizeBytes), b.share(q.SizeBytes)))
+	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Excess(q.SizeBytes), b.Excess(q.SizeBytes)), compareFill(q.onto(a), q.onto(b)))
 }
 
 // Lack is the reason why a disk cannot take a copy.

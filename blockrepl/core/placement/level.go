@@ -5,14 +5,10 @@ import (
 	"slices"
 )
 
-// levelMargin makes a move worth the copying: after the move, the target disk must be less full than this fraction of
-// the source disk's fullness.
-const levelMargin = 0.95
-
 // Level plans the moves that repair bad placement and even out the disks. It returns at most one move between servers
 // per volume, and at most one move per copy. It first moves members that break their volume's constraints or share a
-// zone or rack needlessly, then copies from the fullest disks to the emptiest that have free space for the whole
-// volume. Every move is a strict improvement, so repeated planning ends with an empty plan.
+// zone or rack needlessly, then copies from the fullest disks to the emptiest (fill.go), those with the most
+// data first. Every move is a strict improvement, so repeated planning ends with an empty plan.
 //
 // Volume.Fixed does not prevent a move between the disks of one server, because that changes no member.
 func Level(servers []Server, volumes []Volume) []Move {
@@ -34,10 +30,11 @@ func Level(servers []Server, volumes []Volume) []Move {
 			}
 		}
 	}
+	for _, copies := range untried {
+		slices.SortStableFunc(copies, func(a, b member) int { return cmp.Compare(b.DataBytes, a.DataBytes) })
+	}
 	for len(places) > 0 {
-		fullest := slices.MaxFunc(places, func(a, b [2]string) int {
-			return cmp.Compare(untried[a][0].disk().share(0), untried[b][0].disk().share(0))
-		})
+		fullest := slices.MaxFunc(places, func(a, b [2]string) int { return compareFill(untried[a][0].disk(), untried[b][0].disk()) })
 		l.try(untried[fullest][0], true)
 		untried[fullest] = untried[fullest][1:]
 		if len(untried[fullest]) == 0 {
@@ -79,22 +76,20 @@ func (l *leveler) try(m member, forLoad bool) {
 	}
 	staying := q.staying(l.servers)
 	to, there := l.otherServer(m, &q)
-	here := otherDisk(m, &q, from)
+	lacksTag := !q.Witness && q.missingTag(m.server.Tags, from) != ""
+	here := q.otherDisk(m.server, from, func(from, to *Disk) bool { return lacksTag || forLoad && q.evens(from, to) })
 	gain := 0
 	if to != nil {
 		gain = closeness(m.server, staying) - closeness(to, staying)
 	}
-	lacksTag := !q.Witness && q.missingTag(m.server.Tags, from) != ""
-	roomy := func(to *Disk) bool { return to != nil && !to.Cramped(m.SizeBytes) }
-	lowers := func(to *Disk, share float64) bool { return roomy(to) && to.share(m.SizeBytes) < levelMargin*share }
 	move := Move{Volume: m.Volume, From: m.server.ID}
 	switch {
 	case to != nil && (gain > 0 || q.violation(m.server, staying) != "" || lacksTag && here == nil),
-		to != nil && forLoad && gain == 0 && lowers(there, from.share(0)) && (here == nil || lowers(there, here.share(m.SizeBytes))):
+		to != nil && forLoad && gain == 0 && q.evens(from, there) && (here == nil || q.evens(q.onto(here), there)):
 		move.To = to.ID
 		l.replaced[m.Volume] = true
 		move.findDisks(l.servers)
-	case here != nil && (lacksTag || forLoad && lowers(here, from.share(0))):
+	case here != nil:
 		move.To = move.From
 		move.FromDisk = from.Name
 		move.ToDisk = here.Name
@@ -114,21 +109,10 @@ func (l *leveler) otherServer(m member, q *Request) (to *Server, disk *Disk) {
 	best, _ := candidates(l.servers, q)
 	for _, s := range best {
 		d, _ := q.diskOf(s)
-		if to == nil || cmp.Or(cmp.Compare(d.share(m.SizeBytes), disk.share(m.SizeBytes)), cmp.Compare(s.Volumes, to.Volumes)) < 0 {
+		if to == nil || cmp.Or(compareFill(q.onto(&d), q.onto(disk)), cmp.Compare(s.Volumes, to.Volumes)) < 0 {
 			to = s
 			disk = &d
 		}
 	}
 	return to, disk
-}
-
-// otherDisk returns the emptiest other disk of m's server that fits, or nil.
-func otherDisk(m member, q *Request, from *Disk) (to *Disk) {
-	for i := range m.server.Disks {
-		d := &m.server.Disks[i]
-		if !q.Witness && d.Name != from.Name && q.lack(d, m.server.Tags).Why == "" && (to == nil || d.share(m.SizeBytes) < to.share(m.SizeBytes)) {
-			to = d
-		}
-	}
-	return to
 }

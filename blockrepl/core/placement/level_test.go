@@ -40,6 +40,7 @@ func TestLevelOfRandomDisksEndsWithEveryTagRight(t *testing.T) {
 	for range 20 {
 		servers := fleet(3+rng.IntN(4), 3)
 		for i := range servers {
+			servers[i].Disks = nil
 			for j := range 2 + rng.IntN(3) {
 				total := (1 + rng.Int64N(8)) << 40
 				servers[i].Disks = append(servers[i].Disks, Disk{Name: fmt.Sprint(j), TotalBytes: total, FreeBytes: total})

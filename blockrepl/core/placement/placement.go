@@ -6,12 +6,13 @@
 //
 //  1. a zone with fewer of the volume's members, then a rack with fewer;
 //  2. a disk with free space for the whole volume, then one that keeps its overcommit limit, which only a heal may pass;
-//  3. a less full disk, in steps of 5%, counting thin volumes at their full size;
+//  3. a less full disk, by real use and by promised size;
 //  4. fewer volumes, then fewer masters.
 //
 // One of the best three is drawn at random, so that masters that choose at the same time spread out. The draw
 // never compromises the first two preferences.
 //
+//	fill.go       how full a disk is, and when a move is worth it; Relieve: the move off a crowded disk
 //	placement.go  Choose: one more member; Initial: all members of a new volume
 //	near.go       the members of a clone: near its source, unless those servers are fuller
 //	disk.go       ChooseDisk: the disk of one server
@@ -33,9 +34,6 @@ import (
 )
 
 const (
-	// fullnessSteps is the resolution at which disks are compared. Smaller differences are noise, and would
-	// hide the number of volumes.
-	fullnessSteps = 20
 	// shortlist is the number of best servers from which Choose draws one at random.
 	shortlist = 3
 	// namesMax bounds the servers that an error names for each reason.
@@ -75,20 +73,17 @@ type Server struct {
 
 // Load is how much a server holds. Servers exchange it as JSON.
 type Load struct {
-	TotalBytes int64 `json:"total_bytes"` // of the file system for images; 0: unknown, which ranks as full
-	FreeBytes  int64 `json:"free_bytes"`  // free space, minus the reserve and what incoming copies will take
-	SizeBytes  int64 `json:"size_bytes"`  // the full sizes of its copies, with shared blocks counted once
-	Volumes    int   `json:"volumes"`
-	Masters    int   `json:"masters"`
-	Busy       bool  `json:"busy,omitempty"` // it accepts no further incoming copy for now
-	Full       bool  `json:"full,omitempty"` // it is unfit for lack of free space
+	Volumes int  `json:"volumes"`
+	Masters int  `json:"masters"`
+	Busy    bool `json:"busy,omitempty"` // it accepts no further incoming copy for now
+	Full    bool `json:"full,omitempty"` // it is unfit for lack of free space
 	// Kept names the server's largest former copy or removed volume, in the form that `volume remove` accepts, or is
 	// "". Deleting it would free space.
 	Kept string `json:"kept,omitempty"`
 	// HeadStart is set if the server has found an old image of the volume being placed, so that only the differences
 	// would need copying.
 	HeadStart bool `json:"head_start,omitempty"`
-	// Disks describes each of the server's disks. If it is set, it replaces TotalBytes, FreeBytes and SizeBytes.
+	// Disks is empty for a server that has not answered.
 	Disks []Disk `json:"disks,omitempty"`
 }
 

@@ -12,18 +12,22 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
+func oneDisk(total, free int64) Load {
+	return Load{Disks: []Disk{{Name: DefaultDisk, TotalBytes: total, FreeBytes: free}}}
+}
+
 // parseServers reads servers such as "a zone=n ssd used=50; b busy". Every disk has 100 bytes.
 func parseServers(text string) (servers []Server) {
 	for line := range strings.SplitSeq(text, ";") {
 		words := strings.Fields(line)
-		s := Server{ID: words[0], Place: map[string]string{}, Load: Load{TotalBytes: 100, FreeBytes: 100}}
+		s := Server{ID: words[0], Place: map[string]string{}, Load: oneDisk(100, 100)}
 		for _, word := range words[1:] {
 			key, value, _ := strings.Cut(word, "=")
 			switch n, _ := strconv.Atoi(value); key {
 			case "used":
-				s.FreeBytes -= int64(n)
+				s.Disks[0].FreeBytes -= int64(n)
 			case "thin":
-				s.SizeBytes = int64(n)
+				s.Disks[0].SizeBytes = int64(n)
 			case "volumes":
 				s.Volumes = n
 			case "masters":
@@ -96,7 +100,7 @@ func seeded(t *testing.T) *rand.Rand {
 
 func fleet(n, zones int) (servers []Server) {
 	for i := range n {
-		servers = append(servers, Server{ID: fmt.Sprint("s", i), Place: map[string]string{Zone: fmt.Sprint(i % zones)}, Load: Load{TotalBytes: 1 << 40, FreeBytes: 1 << 40}})
+		servers = append(servers, Server{ID: fmt.Sprint("s", i), Place: map[string]string{Zone: fmt.Sprint(i % zones)}, Load: oneDisk(1<<40, 1<<40)})
 	}
 	return servers
 }
@@ -110,8 +114,7 @@ func populate(t *testing.T, servers []Server, n int, rng *rand.Rand) (volumes []
 		}
 		Find(servers, ids[0]).Masters++
 		for _, id := range ids {
-			s := Find(servers, id)
-			s.Volumes, s.SizeBytes = s.Volumes+1, s.SizeBytes+1<<30
+			Find(servers, id).add("", 1, 1<<30, 0)
 		}
 		volumes = append(volumes, Volume{SizeBytes: 1 << 30, Copies: ids})
 	}
@@ -137,7 +140,7 @@ func TestRandomFleetsUseEveryZone(t *testing.T) {
 		zones := 1 + rng.IntN(6)
 		servers := fleet(3+n, zones)
 		for i := range servers {
-			servers[i].FreeBytes, servers[i].Place[Rack] = rng.Int64N(1<<40), fmt.Sprint(rng.IntN(4))
+			servers[i].Disks[0].FreeBytes, servers[i].Place[Rack] = rng.Int64N(1<<40), fmt.Sprint(rng.IntN(4))
 		}
 		wantZones(t, servers, populate(t, servers, 50, rng), min(3, zones))
 	}

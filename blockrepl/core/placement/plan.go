@@ -85,8 +85,8 @@ func (m *Move) findDisks(servers []Server) {
 	}
 }
 
-// apply updates the servers' loads as if the move had happened. The source gains no free space, because it may keep the
-// old copy for some days.
+// apply updates the servers' loads as if the move had happened. The source counts as less used, but gains no free
+// space, because it may keep the old copy for some days.
 func (m *Move) apply(servers []Server) {
 	size := m.Volume.SizeBytes
 	data := m.Volume.DataBytes
@@ -96,14 +96,15 @@ func (m *Move) apply(servers []Server) {
 	}
 	if from := Find(servers, m.From); from != nil {
 		from.add(m.FromDisk, -1, -size, 0)
+		if d := from.disk(m.FromDisk); d != nil {
+			d.FormerBytes += data
+		}
 	}
 	Find(servers, m.To).add(m.ToDisk, 1, size, data)
 }
 
 func (s *Server) add(disk string, volumes int, sizeBytes, dataBytes int64) {
 	s.Volumes += volumes
-	s.SizeBytes += sizeBytes
-	s.FreeBytes -= dataBytes
 	if d := s.disk(disk); d != nil {
 		*d = *d.with(sizeBytes, dataBytes)
 	}

@@ -9,7 +9,7 @@ import (
 // Bug: only its data counted when a thin volume moved, so it went to a disk that it was going to fill.
 func TestThinVolumeGoesWhereAllOfItFits(t *testing.T) {
 	small, cramped := Disk{TotalBytes: 50, FreeBytes: 50}, Disk{TotalBytes: 200, FreeBytes: 99}
-	roomy := Disk{TotalBytes: 1000, FreeBytes: 100, SizeBytes: 900} // fuller than the others
+	roomy := Disk{TotalBytes: 1000, FreeBytes: 400, SizeBytes: 900} // fuller than the others
 	allowed := Disk{TotalBytes: 50, FreeBytes: 50, Overcommit: 2}
 	for _, c := range []struct {
 		name                string
@@ -22,7 +22,7 @@ func TestThinVolumeGoesWhereAllOfItFits(t *testing.T) {
 		{"one has room", []Disk{cramped, roomy}, "c", "c", "c"},
 	} {
 		v := Volume{SizeBytes: 100, DataBytes: 1, Copies: []string{"a"}}
-		servers := []Server{{ID: "a", Load: Load{TotalBytes: 100, SizeBytes: 500}}}
+		servers := []Server{{ID: "a", Load: Load{Disks: []Disk{{TotalBytes: 100, FreeBytes: 99, SizeBytes: 500}}}}}
 		for i := range c.disks {
 			c.disks[i].Name = string(rune('b' + i))
 			servers = append(servers, Server{ID: c.disks[i].Name, Load: Load{Disks: c.disks[i : i+1]}})

@@ -9,7 +9,7 @@ import (
 
 // Toward returns the next step that brings a copy of the volume to the server to. The members end up sharing no more
 // zones or racks than before. Of the copies that could leave, it picks the copy whose move spreads the members best,
-// then a copy other than the master's, then the copy on the fullest server. If to is a witness, the step first moves
+// then a copy other than the master's, then the copy on the server with the fullest disk. If to is a witness, the step first moves
 // the witness to another server.
 func (v Volume) Toward(servers []Server, to, master string) (Step, error) {
 	servers = withNoneBusy(servers)
@@ -60,7 +60,7 @@ func (v *Volume) copyToward(servers []Server, to *Server, master string) (Step, 
 			obstacle = cmp.Or(obstacle, "two members would share a zone or rack")
 		case v.Fixed[id] != "":
 			obstacle = fmt.Sprintf("the copy on %s must stay: %s", id, v.Fixed[id])
-		case best == nil || cmp.Or(cmp.Compare(gain, bestGain), cmp.Compare(leads[best.ID], leads[id]), cmp.Compare(from.share(0), best.share(0))) > 0:
+		case best == nil || cmp.Or(cmp.Compare(gain, bestGain), cmp.Compare(leads[best.ID], leads[id]), compareFill(from.fullestDisk(), best.fullestDisk())) > 0:
 			best = from
 			bestGain = gain
 		}
@@ -69,4 +69,9 @@ func (v *Volume) copyToward(servers []Server, to *Server, master string) (Step, 
 		return Step{}, errors.New(cmp.Or(obstacle, "no copy can move"))
 	}
 	return Step{best.ID, to.ID}, nil
+}
+
+// fullestDisk returns the fullest of the server's disks.
+func (s *Server) fullestDisk() *Disk {
+	return new(slices.MaxFunc(s.AllDisks(), func(a, b Disk) int { return compareFill(&a, &b) }))
 }

@@ -11,7 +11,7 @@ func TestTowardNeverBringsMembersCloser(t *testing.T) {
 		change func(*Volume, []Server)
 		want   string
 	}{
-		"not the master":    {"11111", func(_ *Volume, s []Server) { s[0].SizeBytes, s[2].SizeBytes = 9<<30, 1<<30 }, "c to d"},
+		"not the master":    {"11111", func(_ *Volume, s []Server) { s[0].Disks[0].SizeBytes, s[2].Disks[0].SizeBytes = 9<<30, 1<<30 }, "c to d"},
 		"from its own zone": {"12311", func(*Volume, []Server) {}, "a to d"},
 		"to a better zone":  {"11231", func(*Volume, []Server) {}, "b to d"},
 		"fixed in its zone": {"12311", func(v *Volume, _ []Server) { v.Fixed = map[string]string{"a": "promoted"} }, "the copy on a must stay: promoted"},
@@ -22,7 +22,7 @@ func TestTowardNeverBringsMembersCloser(t *testing.T) {
 	} {
 		var servers []Server
 		for i, zone := range tt.zones {
-			servers = append(servers, Server{ID: string(rune('a' + i)), Place: map[string]string{Zone: string(zone)}, Load: Load{TotalBytes: 100 << 30, FreeBytes: 90 << 30}})
+			servers = append(servers, Server{ID: string(rune('a' + i)), Place: map[string]string{Zone: string(zone)}, Load: oneDisk(100<<30, 90<<30)})
 		}
 		v := Volume{Copies: []string{"a", "b", "c"}}
 		tt.change(&v, servers)

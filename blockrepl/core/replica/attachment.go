@@ -19,6 +19,7 @@ type attachment struct {
 	token     uint64
 	route     uint64
 	takeover  bool
+	stays     bool              // see Open.Stays
 	broken    bool              // the connection that ended last did not disconnect cleanly
 	handshake writers.Handshake // of the connection that attaches
 	since     record.Seq        // the lowest generation that did not exist when the client began; see writers.Tenure
@@ -48,6 +49,7 @@ func (r *Replica) open(ev Open) {
 	}
 	a := r.attachments[i]
 	a.takeover = a.takeover || ev.Takeover
+	a.stays = a.stays || ev.Stays
 	a.since = cmp.Or(a.since, ev.Since)
 	a.conns = append(a.conns, ev.Conn)
 	a.internal = a.internal || ev.Own
@@ -67,7 +69,7 @@ func (r *Replica) attachmentOf(conn uint64) *attachment {
 }
 
 // gone removes a closed connection and discards its queued changes. The last connection ends the attachment,
-// which frees the volume for another identity.
+// which frees the volume for another identity, unless the attachment stays.
 func (r *Replica) gone(conn uint64, broken bool) {
 	a := r.attachmentOf(conn)
 	if a == nil {
@@ -81,7 +83,17 @@ func (r *Replica) gone(conn uint64, broken bool) {
 		r.attachments = slices.DeleteFunc(r.attachments, func(b *attachment) bool { return a == b })
 		// Drop the queued attach record too, because it could displace a later client.
 		r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool { return op.att == a })
+		if a.stays && broken {
+			a.ended = true
+		}
 		r.detach(a)
+	}
+}
+
+// release ends an attachment that has outlasted its connections, which may have been to another server.
+func (r *Replica) release(ev Release) {
+	if gen := uint64(ev.Gen); ev.Gen > r.last.Seq || r.clientMaps.Numbered.Live(gen) {
+		r.route(r.mark(writers.MarkPayload{Detach: true, Broken: ev.Broken}, nil, gen))
 	}
 }
 
@@ -111,7 +123,7 @@ func (r *Replica) mark(m writers.MarkPayload, a *attachment, gen uint64) *Op {
 // attach routes an attach record for a, unless one is in flight or the client has lost the volume. The number of that
 // record becomes the attachment's generation.
 func (r *Replica) attach(a *attachment, fence record.Seq) {
-	m := writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route, Handshake: a.handshake}
+	m := writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route, Handshake: a.handshake, Stays: a.stays}
 	if !a.attaching && (a.internal || r.guard(a, &m)) {
 		a.attaching = true
 		a.passive = fence != 0 && r.clientMaps.Numbered.AttachesPassively(a.identity)

@@ -110,7 +110,7 @@ func (r *Replica) orderCommand(op *Op) {
 // outdated returns why a command's record must never be numbered, or the zero Reason.
 func (r *Replica) outdated(rec *record.Record) health.Reason {
 	clientMap := &r.clientMaps.Numbered
-	if rec.Time != 0 { // an earlier master has sealed the record, and a server of 0.3.0 resends it
+	if rec.Time != 0 { // an earlier master has sealed the record, so it has been offered before (rule M12)
 		return health.Fact(health.WhyOtherMaster)
 	}
 	if rec.Kind == record.KindResize {

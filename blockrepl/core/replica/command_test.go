@@ -195,7 +195,6 @@ func TestLateResizeDoesNotShrink(t *testing.T) {
 	}
 }
 
-// A server of 0.3.0 still sends its commands again.
 func TestMasterRefusesResentCommands(t *testing.T) {
 	sealed := record.NewResize(2 << 20)
 	sealed.Time = 1

@@ -174,6 +174,16 @@ func (r *Replica) onApplied(ev Applied) {
 	r.resyncApplied()
 }
 
+// onAppliedEarly answers the command with number seq, if it is this server's.
+func (r *Replica) onAppliedEarly(seq record.Seq) {
+	if i := slices.IndexFunc(r.numbered, func(op *Op) bool { return op.command && op.seq == seq }); i >= 0 && seq <= r.commit {
+		op := r.numbered[i]
+		r.numbered = slices.Delete(r.numbered, i, i+1)
+		delete(r.underWay, keyOf(op.Rec))
+		r.result(Result{ID: op.result})
+	}
+}
+
 // addMissed adds to the client map the control records that were unreadable at startup. Without such a mark the client
 // map would admit stale writes, and without a resize a resync would compare too little. The delay is safe, because this
 // server neither serves nor resyncs a peer until the records are applied.

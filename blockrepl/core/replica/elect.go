@@ -60,9 +60,6 @@ func (r *Replica) tryElect() {
 		return
 	}
 	st := r.hard.State
-	if c.vote.Newest().Compare(&st.Roster) == 0 {
-		first.Settings = st.Settings // restoreSettings may have restored the settings since the vote began
-	}
 	first.Settings = first.Settings.Apply(c.settings)
 	st.Roster = first
 	r.beginEpoch(st, wire.EpochStart{})

@@ -67,6 +67,13 @@ type Open struct {
 	Own      bool // the client is this server itself, with no file system that could move between servers
 	// Route tells apart the attachments that a door (proxy) makes for one client. It is 0 if the client uses no door.
 	Route uint64
+	Stays bool // the attachment outlasts a connection that does not end cleanly, until a Release
+}
+
+// Release: a client whose attachment outlasts its connections has left.
+type Release struct {
+	Gen    record.Seq
+	Broken bool // the client did not disconnect cleanly
 }
 
 // Gone: a client's connection ended. Its operations that are not numbered or
@@ -95,6 +102,9 @@ type Applied struct {
 	Seq    record.Seq
 	Missed []*record.Record
 }
+
+// AppliedEarly: the committed command with number Seq has taken effect, although earlier records still wait for space.
+type AppliedEarly struct{ Seq record.Seq }
 
 // ImageSynced: the image is fsynced, and holds every record through Seq. Image holds samples of the image's content,
 // each as of record Seq, or as left by the later records that touch it.
@@ -332,10 +342,12 @@ func (ev Received) take(r *Replica)       { r.received(ev) }
 func (ev Submit) take(r *Replica)         { r.submit(ev.Ops) }
 func (ev Open) take(r *Replica)           { r.open(ev) }
 func (ev Gone) take(r *Replica)           { r.gone(ev.Conn, ev.Broken) }
+func (ev Release) take(r *Replica)        { r.release(ev) }
 func (ev Read) take(r *Replica)           { r.read(ev.ID) }
 func (ev Awaited) take(r *Replica)        { r.onAwaited(ev) }
 func (ev Stored) take(r *Replica)         { r.stored(ev.ID) }
 func (ev Applied) take(r *Replica)        { r.onApplied(ev) }
+func (ev AppliedEarly) take(r *Replica)   { r.onAppliedEarly(ev.Seq) }
 func (ev ImageSynced) take(r *Replica)    { r.imageSynced(ev.Seq, ev.Image) }
 func (ev Looked) take(r *Replica)         { r.onLooked(ev) }
 func (ev Mending) take(r *Replica)        { r.mending(ev.Seq) }

@@ -291,7 +291,7 @@ func (r *Replica) exclude(p *peer, ev Forget) bool {
 	return true
 }
 
-// forceIfStuck leads alone when a change requested with --force can no longer reach a majority.
+// forceIfStuck leads alone when a change requested with --no-majority can no longer reach a majority.
 func (r *Replica) forceIfStuck() {
 	if r.master.lead.Settled() || !r.master.handoverTarget.IsZero() || !slices.ContainsFunc(r.master.commands, func(a rosterCommand) bool { return a.force }) {
 		return
@@ -301,14 +301,14 @@ func (r *Replica) forceIfStuck() {
 	}
 }
 
-// requiresForce reports whether excluding p requires --force.
+// requiresForce reports whether excluding p requires --no-majority.
 func (r *Replica) requiresForce(p *peer) bool {
 	_, have, need := r.without(p.id, p.needsCopy)
 	return have < need
 }
 
 // forgetUnpromised allows a candidate to begin without an in-sync server that has not promised. Even with a
-// majority this requires --force, because the operator may have promoted that server. The exception is a
+// majority this requires --no-majority, because the operator may have promoted that server. The exception is a
 // server that responds and has lost its data, which cannot be leading.
 func (r *Replica) forgetUnpromised(ev Forget) {
 	have, need := r.candidate.vote.Votes()
@@ -378,7 +378,7 @@ func (r *Replica) refuseElsewhere(command uint64) {
 	}
 }
 
-// needsForce refuses a Forget command that lacks --force, by which the operator asserts that no unreachable server
+// needsForce refuses a Forget command that lacks --no-majority, by which the operator asserts that no unreachable server
 // leads.
 func (r *Replica) needsForce(ev Forget, votes health.Reason) {
 	r.result(Result{ID: ev.ID, Err: ErrNeedsFlag, Why: []health.Reason{votes, health.Because(health.WhyNeedsForce, ev.Server)}})

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
-// A slave of release 0.5.0 knows no bars, and forwards the attach record.
+// A slave may not know of the bar when its client connects, and then forwards the attach record.
 func TestMasterRefusesABarredClientOfASlave(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")

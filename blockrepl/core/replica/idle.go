@@ -35,7 +35,7 @@ func (r *Replica) completeNoOp(op *Op, after record.Seq) {
 }
 
 // sendZeroes tells the master which of the trims about to be forwarded cover extents that already read as zeroes on
-// this slave. An older master ignores the message, and gives them all records.
+// this slave.
 func (r *Replica) sendZeroes(p *peer, ops []*Op) {
 	z := wire.Zeroes{Epoch: r.hard.Following}
 	for _, op := range ops {

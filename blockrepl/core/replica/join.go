@@ -67,7 +67,7 @@ func (r *Replica) join(p *peer) {
 	at := epochs.Common(r.journal(), epochs.SideOf(p.id, g).Journal)
 	// A blank peer that took part in the volume's creation can follow from record 1. Any other needs a
 	// resync: records may be trimmed, or the initial content came from an image.
-	fresh := g.UUID.IsZero() || g.Last.Seq == 0 && len(g.Epochs) == 0
+	fresh := isFresh(g)
 	m, _ := r.hard.State.Member(p.id)
 	switch {
 	case fresh && (r.first > 1 || !m.Votes || m.Server != p.server()):
@@ -83,10 +83,10 @@ func (r *Replica) join(p *peer) {
 		r.joinBelowFirst(p, at)
 		return
 	case at < r.master.unreadable:
-		r.resyncUnlessSpared(p, health.Fact(health.WhyUnreadable, r.master.unreadable, r.cfg.Self))
+		r.joinResync(p, health.Fact(health.WhyUnreadable, r.master.unreadable, r.cfg.Self))
 		return
 	case g.First > at+1 && g.Last.Seq > at:
-		r.resyncUnlessSpared(p, health.Fact(health.WhyBeginsAbove, g.First, at))
+		r.joinResync(p, health.Fact(health.WhyBeginsAbove, g.First, at))
 		return
 	}
 	if p.failedMatch.failedAt != 0 && p.failedMatch.at == at && p.failedMatch.end == g.Last && r.now.Sub(p.failedMatch.failedAt) < refetchTimeouts*r.cfg.PeerTimeout {
@@ -100,11 +100,16 @@ func (r *Replica) join(p *peer) {
 		}
 		p.failedMatch = failedMatch{}
 		if at == g.Last.Seq && pos.Sum != g.Last.Sum && at > 0 {
-			r.resyncUnlessSpared(p, health.Fact(health.WhyOtherSum, at, health.Sum(g.Last.Sum), health.Sum(pos.Sum)))
+			r.joinResync(p, health.Fact(health.WhyOtherSum, at, health.Sum(g.Last.Sum), health.Sum(pos.Sum)))
 			return
 		}
 		r.sendJoin(p, pos, false)
 	})
+}
+
+// isFresh reports whether the sender of g has never had a record of the volume.
+func isFresh(g *wire.StatusMessage) bool {
+	return g.UUID.IsZero() || g.Last.Seq == 0 && len(g.Epochs) == 0
 }
 
 // joinAt looks up the checksum of record number at, and passes the position to the function join. It drops the result
@@ -337,7 +342,7 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 		r.setState(p, health.Probe, health.Fact(health.WhyDoesNotJoin, j.Reason))
 		return
 	case j.Resync:
-		r.resyncUnlessSpared(p, health.Quote(j.Reason))
+		r.joinResync(p, health.Quote(j.Reason))
 		return
 	case j.Last.Seq > r.last.Seq:
 		r.closeLink(p, health.Fact(health.WhyJoinedAbove, j.Last.Seq, r.last.Seq))

@@ -29,7 +29,7 @@ func (r *Replica) lossOf(p *peer, g *wire.StatusMessage) health.Reason {
 // which would never be sent, and uncommitted records may still be cut.
 //
 // An in-sync slave must be excluded through the roster first, because commits and trims have relied on its
-// acknowledgements (rule M10).
+// acknowledgements (rule M10). A resync costs the slave its snapshots, so it waits while they are needed.
 func (r *Replica) joinResync(p *peer, why health.Reason) {
 	if r.writesWaitFor(p.id) {
 		p.needsCopy = true
@@ -40,6 +40,11 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 	if !r.master.serving {
 		r.setState(p, health.Probe, health.Reason{Why: health.WhyResyncLater, Cause: &why})
 		r.sendRosterEvenIfBlank(p) // the roster may need the peer's vote, and no Join delivers it yet
+		return
+	}
+	if r.isSpared(p) {
+		r.setState(p, health.Probe, health.Fact(health.WhySpared))
+		r.sendRoster(p) // the roster may need the peer's vote, and a refused Join does not deliver it
 		return
 	}
 	if p.refusedAt == 0 { // after a refusal keep showing its reason until the peer joins
@@ -59,7 +64,7 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 // peer is not excluded. That would leave only this server, which can no longer apply records.
 func (r *Replica) matchUnreadable(p *peer, at record.Seq) {
 	if at+1 < r.first {
-		r.resyncUnlessSpared(p, health.Fact(health.WhyNotKept, at))
+		r.joinResync(p, health.Fact(health.WhyNotKept, at))
 		return
 	}
 	p.failedMatch = failedMatch{failedAt: r.now, at: at, end: p.statusMessage.Last}
@@ -75,7 +80,7 @@ func (r *Replica) joinWithoutMatch(p *peer) {
 		return
 	}
 	p.failedMatch.hole = 0
-	r.resyncUnlessSpared(p, health.Fact(health.WhyUnreadable, p.failedMatch.at, r.cfg.Self))
+	r.joinResync(p, health.Fact(health.WhyUnreadable, p.failedMatch.at, r.cfg.Self))
 }
 
 // needsResync returns why records alone cannot bring this server to the master's state, or the zero Reason.

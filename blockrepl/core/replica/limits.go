@@ -26,7 +26,7 @@ const (
 	spaceLow   = 8 * SpaceReserve
 	spaceAgain = 4 * SpaceReserve
 	// spaceLowJoined replaces spaceLow for the records of a server that is catching up. It must lie above
-	// reclaim.Disk.Scarce, where named snapshots are deleted, because a resync can replace the records.
+	// reclaim.Disk.Scarce, where removed volumes are deleted, because a resync can replace the records.
 	spaceLowJoined = 7 * SpaceReserve
 	// smallRecordsMax bounds the uncommitted trims and attach records that may bypass changes waiting for space.
 	smallRecordsMax = 1024

@@ -137,6 +137,7 @@ func (r *Replica) tickMaster() {
 		r.retireIncarnations()
 		r.resendRoster()
 		r.updateVotes()
+		r.fitPolicy()
 		r.forceIfStuck()
 	}
 }

@@ -16,7 +16,7 @@ func (r *Replica) setMember(ev SetMember) {
 	if !r.mayChange(ev.ID) {
 		return
 	}
-	next := st.Appoint(ev.Server, ev.Role)
+	next := st.Appoint(ev.Server, ev.Role).FitPolicy()
 	done := []health.Reason{{Why: health.WhyIsNow, Servers: []record.ServerID{ev.Server}, Role: ev.Role}}
 	unfit := r.additionRefusal(ev.Server)
 	switch was, _ := st.Member(ev.Server); {
@@ -51,6 +51,7 @@ func (r *Replica) setMember(ev SetMember) {
 	if ev.Role == roster.Copy {
 		done = append(done, health.Because(health.WhyAwaitsAll, ev.Server))
 	}
+	done = append(done, policyNews(&st.Roster, &next)...)
 	if leavesOneCopy(&st.Roster, &next) {
 		alone := []health.Reason{health.Because(health.WhyOneCopy, r.cfg.Self), {Why: health.WhyNeedsYes}}
 		if !ev.DryRun && !ev.OneCopy {
@@ -66,6 +67,31 @@ func (r *Replica) setMember(ev SetMember) {
 		r.result(Result{ID: ev.ID, Why: done})
 	} else if r.propose(next, ev.ID, done...) != nil {
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
+	}
+}
+
+// policyNews tells the operator if a change of members changes the policy, or brings a third voter that the policy does
+// not use.
+func policyNews(was, next *roster.Roster) []health.Reason {
+	switch {
+	case next.OnDegraded != was.OnDegraded && next.OnDegraded == roster.Majority:
+		return []health.Reason{{Why: health.WhyGetsMajority}}
+	case next.OnDegraded != was.OnDegraded:
+		return []health.Reason{{Why: health.WhyGetsSuspend}}
+	case next.OnDegraded == roster.Suspend && was.Lasting() < 3 && next.Lasting() >= 3:
+		return []health.Reason{{Why: health.WhyKeepsSuspend}}
+	}
+	return nil
+}
+
+// fitPolicy proposes the policy that the members call for, if a master of 0.6.0 has changed the members without it.
+func (r *Replica) fitPolicy() {
+	if !r.hard.State.PolicyLags() || !r.master.serving || !r.master.lead.Settled() || r.master.handover != nil {
+		return
+	}
+	next := r.hard.State.FitPolicy()
+	if have, need := r.canAccept(&next); have >= need {
+		_ = r.propose(next, 0) // if the proposal fails, the next tick retries
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"flag"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"regexp"
 	"slices"
 	"testing"
@@ -69,16 +68,8 @@ func TestFollowingAdviceLosesNothing(t *testing.T) {
 		}
 	}
 	t.Logf("%d states, %d ways out", len(seen), ways)
-	source, err := os.ReadFile("health/advice.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	kinds := regexp.MustCompile(`Do = "([a-z-]+)"`).FindAllStringSubmatch(string(source), -1)
-	if len(kinds) < len(elsewhere)+len(advised) {
-		t.Errorf("%d kinds of advice are declared, and more are given", len(kinds))
-	}
-	for _, kind := range kinds {
-		if do := health.Do(kind[1]); *pairs && !advised[do] && !slices.Contains(elsewhere, do) {
+	for do := range health.Actions {
+		if *pairs && !advised[do] && !slices.Contains(elsewhere, do) {
 			t.Errorf("no state has %s advised", do)
 		}
 	}
@@ -339,7 +330,7 @@ func (w *world) forget(n *node, a *health.Advice) {
 		if list := w.masters(); len(list) == 1 && list[0] != n {
 			return
 		}
-		w.narrate("--force")
+		w.narrate("--no-majority")
 		ev.Force = true
 		if res = n.command(command); res == nil {
 			return

@@ -57,5 +57,8 @@ func (ev *SetOptions) Applied(next roster.Roster) roster.Roster {
 	next.HealAfter = *cmp.Or(ev.HealAfter, &next.HealAfter)
 	next.Tags, next.Apart = *cmp.Or(ev.Tags, &next.Tags), *cmp.Or(ev.Apart, &next.Apart)
 	next.Settings = next.Settings.Apply(ev.Settings)
+	if ev.OnDegraded != 0 {
+		next.Settings = next.Settings.Apply(roster.KeyDefaultPolicy + "=")
+	}
 	return next
 }

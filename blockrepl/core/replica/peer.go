@@ -40,6 +40,7 @@ type peer struct {
 	promisedAt    Time                // when that promise last arrived
 	split         bool                // it is known to be on the other side of a split brain
 	clients       *writers.ClientMap  // the other side's client map; nil: not received. Invariant: it is nil unless split.
+	stayers       []writers.Bar       // the Stayers of that map as it was received; valid only while clients is not nil
 	agreedThrough record.Seq          // in a split brain: the last record that both sides share
 	sideMaster    record.ServerID     // in a split brain: the master of the peer's side
 	foreign       bool                // it holds a different or incompatible volume

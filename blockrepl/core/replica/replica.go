@@ -245,6 +245,9 @@ func (r *Replica) trust() {
 	r.imageMismatch = false
 }
 
+// HasWrongImage reports whether this server is distrusted only until the right image is back.
+func (r *Replica) HasWrongImage() bool { return r.imageMismatch }
+
 // blank reports whether this server has never seen the volume.
 func (r *Replica) blank() bool { return r.hard.State.Epoch.IsZero() }
 

@@ -55,7 +55,7 @@ func (r *Replica) awaitsSnapshots() bool {
 func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
 	g := p.statusMessage
 	if !r.mayBorrow(p, at) {
-		r.resyncUnlessSpared(p, health.Fact(health.WhyNotKept, at+1))
+		r.joinResync(p, health.Fact(health.WhyNotKept, at+1))
 		return
 	}
 	p.joining = true
@@ -73,7 +73,7 @@ func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
 			return
 		}
 		p.borrowFailed = true
-		r.resyncUnlessSpared(p, health.Fact(health.WhyNotKept, at+1))
+		r.joinResync(p, health.Fact(health.WhyNotKept, at+1))
 	}})
 }
 
@@ -88,13 +88,9 @@ func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
 		r.keptBytes.Below(r.hard.State.Keep) == 0 && slices.ContainsFunc(r.peers, lends)
 }
 
-// resyncUnlessSpared resyncs a peer, but waits while the peer may hold the last copy of a snapshot, because a resync
-// costs the peer its snapshots.
-func (r *Replica) resyncUnlessSpared(p *peer, why health.Reason) {
-	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.writesWaitFor(p.id) && r.master.serving && !p.statusMessage.Resyncing {
-		r.setState(p, health.Probe, health.Fact(health.WhySpared))
-		r.sendRoster(p) // the roster may need the peer's vote, and a refused Join does not deliver it
-		return
-	}
-	r.joinResync(p, why)
+// isSpared reports whether the resync of a peer must wait, because the peer may hold the last copy of a snapshot. A
+// peer without records has none, and neither has one whose resync has begun.
+func (r *Replica) isSpared(p *peer) bool {
+	g := p.statusMessage
+	return r.spared.All && !slices.Contains(r.spared.Except, p.id) && !isFresh(g) && !g.Resyncing
 }

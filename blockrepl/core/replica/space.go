@@ -170,12 +170,18 @@ func (r *Replica) onSpace(ev Space) {
 // dropsForSpace reports whether this slave drops rec for lack of space. It then drops all later records too, which
 // would pile up in memory.
 func (r *Replica) dropsForSpace(rec *record.Record) bool {
-	if !r.slave.full && takesSpace(rec) && r.journalSpare() < int64(len(rec.Raw)) {
+	if !r.slave.full && takesSpace(rec) && !r.canStore(int64(len(rec.Raw))) {
 		r.slave.full = true
 		r.slave.window.Clear()
 		r.count("records_refused", 1)
 	}
 	return r.slave.full
+}
+
+// canStore reports whether this slave has the space for a record of n bytes. A slave in sync uses half of its disk's
+// reserve for the records in flight, because no later command can commit without them, not even one that frees space.
+func (r *Replica) canStore(n int64) bool {
+	return r.journalSpare() >= n || inSync(&r.hard.State, r.cfg.Self) && r.disk.Short() && r.disk.Free-r.unstored(r.durable)-n > r.disk.Need/2
 }
 
 // resume requests the dropped records once this slave has space again.
@@ -278,6 +284,7 @@ func (r *Replica) shedAbove(allowedBytes int64, full record.ServerID, evenJoined
 // excludeFull handles an in-sync server that has stayed full for peer_timeout, although old records were dropped. If
 // another server has space, a full slave is excluded and a full master hands over. Otherwise changes keep waiting. A
 // former master that has just handed over for lack of space is excluded at once, because it has waited already.
+// The time in which all servers are full does not count, because the removal of a snapshot frees one a moment before the others.
 func (r *Replica) excludeFull() {
 	any, waiting := false, r.largestPending()
 	for p := range r.linkedInSync() {
@@ -285,14 +292,14 @@ func (r *Replica) excludeFull() {
 	}
 	staysFull := func(p *peer, since *Time) bool {
 		switch {
-		case !r.full(p, waiting):
+		case !r.full(p, waiting) || !any:
 			*since = 0
 		case p != nil && p.yieldedAt != 0 && r.now.Sub(p.yieldedAt) <= r.cfg.PeerTimeout:
-			return any
+			return true
 		case *since == 0:
 			*since = r.now
 		}
-		return *since != 0 && r.now.Sub(*since) > r.cfg.PeerTimeout && any
+		return *since != 0 && r.now.Sub(*since) > r.cfg.PeerTimeout
 	}
 	for _, p := range r.peers {
 		if p.joined && inSync(r.state(), p.id) && staysFull(p, &p.fullSince) {

@@ -97,7 +97,7 @@ func TestStatusNamesTheSpaceThatALargeChangeNeeds(t *testing.T) {
 
 // The records for a server that is catching up go before named snapshots would. The resync that follows completes, although
 // space stays short and the client writes.
-func TestRecordsForAJoinedServerGoBeforeSnapshots(t *testing.T) {
+func TestRecordsForAJoinedServerGoBeforeRemovedVolumes(t *testing.T) {
 	const scarce = SpaceReserve + 80<<20 // reclaim.Disk.Scarce
 	wantJoinedServerShed(t, Space{Free: spaceLow - 1}, Space{Free: scarce + 8<<20}, Space{Free: scarce})
 }
@@ -235,4 +235,42 @@ func TestFullSlaveAsksAgainForWhatItHasDropped(t *testing.T) {
 	b.step(Space{Free: 1 << 40})
 	c.pass(time.Second)
 	a.mustComplete(op)
+}
+
+// The master numbers a write before it hears that the slave is full. A command behind that write may free the space.
+func TestFullSlaveInSyncStoresTheWritesInFlightInItsReserve(t *testing.T) {
+	const need = 200 << 20
+	for free, stores := range map[int64]bool{need * 3 / 4: true, need / 2: false} {
+		c := newCluster(t, 2, roster.Suspend)
+		c.start("a", "b")
+		c.pass(time.Second)
+		a, b := c.node("a"), c.node("b")
+		op := &Op{Conn: a.open("db", 1), Rec: newWrite(0, "in flight")}
+		a.mustComplete(a.write(op.Conn, 0, "first"))
+		b.step(Space{Free: 1, Disk: wire.Disk{Free: free, Need: need}})
+		a.step(Submit{[]*Op{op}})
+		c.pass(time.Second)
+		if _, done := a.done[op.Rec.Operation]; done != stores {
+			t.Errorf("with %d bytes free, the write is done: %v", free, done)
+		}
+	}
+}
+
+// Bug: the first server to see the freed space excluded the others, which then needed a resync.
+func TestServersThatGetSpaceTogetherStayInSync(t *testing.T) {
+	c := newCluster(t, 3, roster.Majority)
+	c.start("a", "b", "c")
+	c.pass(time.Second)
+	for _, id := range []string{"a", "b", "c"} {
+		c.node(id).step(Space{Free: 1})
+	}
+	c.pass(time.Minute)
+	a := c.node("a")
+	for _, id := range []string{"a", "b", "c"} {
+		c.node(id).step(Space{Free: 1 << 40})
+		c.pass(a.r.cfg.PeerTimeout / 3)
+		if inSync := a.r.hard.State.InSync; len(inSync) != 3 {
+			t.Fatalf("once %s has space, %v are in sync", id, inSync)
+		}
+	}
 }

@@ -38,6 +38,7 @@ func (r *Replica) onClients(p *peer, m *wire.Clients) {
 		return
 	}
 	if p.split {
+		p.stayers = t.Stayers() // before Since, which marks clients as attached that have left
 		if p.clients != nil {
 			t.Since(p.clients)
 		}
@@ -60,6 +61,22 @@ func (r *Replica) WroteThere(identity string) record.ServerID {
 		}
 	}
 	return record.ServerID{}
+}
+
+// StayersThere returns the clients that use the other side of a split brain, whether or not they are connected. They have
+// written there, or have arrived there with a token that this side has never seen.
+func (r *Replica) StayersThere() (identities []string) {
+	for _, p := range r.peers {
+		if p.clients == nil {
+			continue
+		}
+		for _, s := range p.stayers {
+			if !r.WroteThere(s.Identity).IsZero() || s.Token > r.clientMaps.Numbered.HighestToken(s.Identity) {
+				identities = append(identities, s.Identity)
+			}
+		}
+	}
+	return identities
 }
 
 // KeepOff is like WroteThere, for a client that is connecting. If the client wrote on the other side of a split brain,

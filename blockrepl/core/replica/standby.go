@@ -60,8 +60,7 @@ func (r *Replica) refusedByStandby(m *writers.MarkPayload, origin record.ServerI
 		}
 		return health.Reason{}
 	}
-	needed := s.IsStandby() && (s.DirtyInterval != nil || s.Phase == writers.Activating)
-	if needed && b.Name+b.Existing == writers.ConsistentSnapshot || b.RollbackTo != 0 && s != nil && s.Phase == writers.Following {
+	if s.Needs(b.Name+b.Existing) || b.RollbackTo != 0 && s != nil && s.Phase == writers.Following {
 		return health.Fact(health.WhyStandby)
 	}
 	return health.Reason{}

@@ -27,7 +27,8 @@ type Status struct {
 	Epoch   record.Epoch
 	Size    int64
 	Holder  string
-	Serving bool // this server is a master that accepts writes and reads
+	Barred  []string // the clients that a takeover or a command has barred
+	Serving bool     // this server is a master that accepts writes and reads
 	// Changing: a master has proposed a roster that is not in force yet.
 	Changing bool
 
@@ -172,6 +173,7 @@ func (r *Replica) Status(now Time) Status {
 		First: r.first, Last: r.last.Seq, Durable: r.durable, Committed: r.commit,
 		Applied: r.applied, Checkpoint: r.hard.Checkpoint, Counters: maps.Clone(r.counters), Disk: r.disk,
 	}
+	v.Barred = r.clientMaps.Applied.BarredClients()
 	if r.hard.Resync != nil {
 		m := *r.hard.Resync
 		v.Resync = &m

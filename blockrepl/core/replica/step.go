@@ -59,7 +59,6 @@ func (r *Replica) received(ev Received) {
 	}
 	p.lastHeard = r.now
 	p.mutedAt = 0
-	r.restoreSettings(ev.Msg)
 	switch m := ev.Msg.(type) {
 	case *wire.Append:
 		r.onAppend(p, m)

@@ -15,7 +15,7 @@ import (
 // attachment.go.
 //
 // This server judges by its own client map, which may lag. So the attach record carries a fence (a record number), and
-// the master rejects the attach if it knows a rival attachment at or above the fence. A master of 0.4.0 does that too.
+// the master rejects the attach if it knows a rival attachment at or above the fence.
 
 func (a *attachment) tenure() writers.Tenure {
 	return writers.Tenure{Identity: a.identity, Token: a.token, Since: a.since}

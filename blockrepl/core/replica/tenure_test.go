@@ -52,7 +52,7 @@ func TestAttachOfALaggingSlaveCannotPassATakeover(t *testing.T) {
 	}
 }
 
-// A client that began at a server of 0.4.0, or without a master, does not know its first generation.
+// A client that began without a master does not know its first generation.
 func TestClientThatHasWrittenIsFencedWithoutItsFirstGeneration(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a := c.node("a")

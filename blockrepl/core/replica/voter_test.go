@@ -67,8 +67,8 @@ func TestForgettingReplacedSuccessorNeedsForceDuringPolicyChange(t *testing.T) {
 	}
 }
 
-// Bug: c was once excluded with --force. When b was later forgotten without a flag, a restarted old master
-// took the earlier --force as permission to lead without asking any peer.
+// Bug: c was once excluded with --no-majority. When b was later forgotten without a flag, a restarted old master
+// took the earlier --no-majority as permission to lead without asking any peer.
 func TestRestartNeedsAMajorityDespiteAnEarlierForce(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		c, a, b := cutOffFromForced(t, policy, true)

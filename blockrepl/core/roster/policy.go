@@ -33,3 +33,41 @@ func ParseOnDegraded(word string) (OnDegraded, error) {
 	}
 	return 0, fmt.Errorf("on_degraded %q: want suspend, continue or majority", word)
 }
+
+// WithDefaultPolicy returns the options with the policy for a volume that has this many copies and witnesses, and notes
+// that nobody chose it. The note names the policy, so a server that changes the policy without knowing of the note ends
+// it too.
+func (o Options) WithDefaultPolicy(voters int) Options {
+	o.OnDegraded = defaultPolicy(voters)
+	o.Settings = o.Settings.With(KeyDefaultPolicy, o.OnDegraded.String())
+	return o
+}
+
+func defaultPolicy(voters int) OnDegraded {
+	if voters >= 3 {
+		return Majority
+	}
+	return Suspend
+}
+
+// ChosenPolicy returns the policy, or 0 if nobody chose it. The policy of a volume from before 0.7.0 counts as chosen,
+// because those releases did not record it.
+func (o *Options) ChosenPolicy() OnDegraded {
+	if o.Settings.Get(KeyDefaultPolicy) == o.OnDegraded.String() {
+		return 0
+	}
+	return o.OnDegraded
+}
+
+// PolicyLags reports whether nobody chose the policy, and the members call for another one.
+func (r *Roster) PolicyLags() bool {
+	return r.OnDegraded != defaultPolicy(r.Lasting()) && r.ChosenPolicy() == 0
+}
+
+// FitPolicy returns the roster with the policy that its members call for, unless a person chose the policy.
+func (r Roster) FitPolicy() Roster {
+	if r.PolicyLags() {
+		r.Options = r.WithDefaultPolicy(r.Lasting())
+	}
+	return r
+}

@@ -31,6 +31,8 @@ const (
 	KeyContinues  = "continues"     // the archive.Origin of a restored volume
 	KeyRestoring  = "restoring"     // how far a restore has come; see package restorer
 	KeyRestoredAt = "restored_at"   // a restore's point in time as requested, escaped; set if the volume was made from staging images
+
+	KeyDefaultPolicy = "default_policy" // the policy, if nobody chose it; see Options.ChosenPolicy
 )
 
 // DefaultScrubEvery applies to a volume without the key scrub_every.
@@ -71,7 +73,7 @@ func (s Settings) Apply(changes Settings) Settings {
 // Chosen returns only the options that the operator chooses. It omits the keys that the servers maintain, and those
 // that only describe the volume.
 func (s Settings) Chosen() Settings {
-	return s.Apply(KeyInit + "= " + KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyClaim + "= " + KeyContinues + "= " + KeyRestoring + "= " + KeyRestoredAt + "=")
+	return s.Apply(KeyInit + "= " + KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyClaim + "= " + KeyContinues + "= " + KeyRestoring + "= " + KeyRestoredAt + "= " + KeyDefaultPolicy + "=")
 }
 
 // Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.

@@ -18,13 +18,13 @@
 //
 // A lost cluster cannot record that its volumes have ended. So a term also ends when a later generation of its family
 // is activated, or when a volume of the same descent takes the name and the old volume gives no sign of life after that.
-// After a move to new machines the old volume may still run for a while, provided that it gets no more writes.
+// A restored copy that has run beside its original takes the name only in its own cluster.
 //
 // # Files
 //
 //	event.go     the log of one volume: recording, merging and deriving events
 //	history.go   the terms of all volumes, and where they end each other
-//	moves.go     restores that take the place of a running volume
+//	copies.go    restored copies that ran beside their originals
 //	reader.go    what the reading cluster knows of its own volumes
 //	resolve.go   the answer for one name or id
 //	names.go     the answers for all names, and what may be deleted

@@ -24,10 +24,6 @@ type Volume struct {
 	Unwritten bool      // the volume holds only zeroes
 	// Absent is set if the archive has only a note of the volume's activation, and none of its content.
 	Absent bool
-	// UnchangedSince is a record number after which the volume was not written, or 0 if none is known; see PossibleMoves.
-	UnchangedSince record.Seq
-	// ClusterWrote is the time of the newest record of the volumes that may have moved to this volume's cluster, or zero.
-	ClusterWrote time.Time
 
 	// ReadBy sets the next three fields for the volumes of the cluster that reads the archive.
 	own         bool
@@ -368,7 +364,7 @@ func connect(volumes []Volume, counts func(Cause) bool) func(record.VolumeID) re
 }
 
 // yieldToReplacements ends the last term of v if another volume has replaced v. The replacement is the first restored
-// or recovered volume among kin that took v's name after v was removed or fell silent, or to which v has moved.
+// or recovered volume among kin that took v's name after v was removed or fell silent.
 func (v *volume) yieldToReplacements(kin []*volume) {
 	last := v.last()
 	if !v.replacedBy.IsZero() {
@@ -379,7 +375,7 @@ func (v *volume) yieldToReplacements(kin []*volume) {
 		for _, t := range replacement.terms {
 			takesName := t.Name == last.Name || t.Content.SameName && t.Content.Origin.Volume == v.ID
 			seemsLost := v.Seen.Before(t.From) && (!v.own || replacement.own) // v's own cluster knows that only the backups have paused
-			wasGone := last.Lasts() && seemsLost || !last.Lasts() && !last.Until.After(t.From) || v.hasMovedTo(replacement, t)
+			wasGone := last.Lasts() && seemsLost || !last.Lasts() && !last.Until.After(t.From)
 			if replacement.family != v.family && t.Content.Cause.continues() && !t.scratch && takesName && wasGone && t.From.After(last.From) &&
 				(first == nil || t.From.Before(first.From)) {
 				first = t

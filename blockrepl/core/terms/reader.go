@@ -7,7 +7,7 @@ import (
 )
 
 // Comes from: the directory of the cluster that reads an archive. Does: adds what that cluster knows of its own volumes.
-// Goes to: moves.go and resolve.go.
+// Goes to: copies.go and resolve.go.
 
 // Listed is a living or removed volume in the directory of the cluster that reads an archive.
 type Listed struct {
@@ -38,7 +38,6 @@ func (h *History) ReadBy(directory []Listed) *History {
 		v := &volumes[i]
 		v.listedTerms, v.own = own[v.ID]
 		if v.own {
-			v.UnchangedSince = 0
 			v.missed = missed
 		}
 	}

@@ -1,7 +1,6 @@
 package terms
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 )
@@ -17,9 +16,8 @@ func TestRehearsalNeverTakesANameFromTheReadersOwnVolume(t *testing.T) {
 	rehearsal := created(2, "db", 3).from(Restored, 1, 4).seen(9)
 	for story, original := range map[string]*life{
 		"its backups have paused": created(1, "db", 1),
-		"idle":                    created(1, "db", 1).seen(9).with(func(v *Volume) { v.UnchangedSince = 7 }),
+		"running":                 created(1, "db", 1).seen(9),
 		"removed":                 created(1, "db", 1).removed(5),
-		"idle and removed":        created(1, "db", 1).removed(5).with(func(v *Volume) { v.UnchangedSince = 7 }),
 	} {
 		for reader, want := range map[*life]string{original: "several", rehearsal: "2"} {
 			if got := outcome(history(original, rehearsal).ReadBy(listed(reader)).Resolve(Query{Name: "db"})); got != want {
@@ -27,9 +25,12 @@ func TestRehearsalNeverTakesANameFromTheReadersOwnVolume(t *testing.T) {
 			}
 		}
 	}
-	a, err := history(created(1, "db", 1).removed(5), rehearsal).Resolve(Query{Name: "db"})
-	if err != nil || !strings.Contains(fmt.Sprint(a.Notes), "--source 01000000") {
-		t.Errorf("a third cluster gets %+v, %v", a, err)
+	if got := outcome(history(created(1, "db", 1).removed(5), rehearsal).Resolve(Query{Name: "db"})); got != "several" {
+		t.Errorf("a third cluster gets %s", got)
+	}
+	removed := created(2, "db", 3).from(Restored, 1, 4).removed(8)
+	if got := outcome(history(created(1, "db", 1).seen(9), rehearsal).ReadBy(listed(removed)).Resolve(Query{Name: "db"})); got != "several" {
+		t.Errorf("the cluster that has removed its copy gets %s", got)
 	}
 }
 

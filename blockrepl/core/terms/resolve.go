@@ -212,10 +212,13 @@ func (h *History) choose(holders []*Term, q Query) (Answer, error) {
 			return slices.Contains(sure, t) || !slices.ContainsFunc(sure, func(o *Term) bool { return h.sameCluster(o, t) })
 		})
 	}
+	restored, original := h.ownCopy(best)
+	if restored != nil {
+		best = []*Term{restored}
+	}
 	t := best[0]
 	if len(best) == 1 {
-		best = slices.Concat(best, h.outlivers(t, q))
-		best = slices.Concat(best, h.rehearsedOriginals(t, q))
+		best = slices.Concat(best, h.outlivers(t, q), h.endedOriginals(t, q))
 	}
 	switch {
 	case len(best) > 1:
@@ -228,8 +231,8 @@ func (h *History) choose(holders []*Term, q Query) (Answer, error) {
 		return Answer{}, h.doubt(q, t)
 	}
 	a := h.answer(t, q)
-	for _, original := range h.endedOriginals(t, q) {
-		a.mention(original, h.noteEndedOriginal(original))
+	if original != nil {
+		a.mention(original, h.noteOriginal(t, original))
 	}
 	if copies := h.copiesBeside(t, q); len(copies) > 0 {
 		a.Others = append(a.Others, values(copies)...)
@@ -312,9 +315,6 @@ func (h *History) answer(t *Term, q Query) Answer {
 	}
 	if v.absentSuccessor != nil && (newest || !q.Time.Before(v.absentSuccessor.Time)) {
 		a.Notes = append(a.Notes, h.noteElsewhere(v))
-	}
-	if old := h.volumes[t.Content.Origin.Volume]; old != nil && t.Content.Cause == Restored && old.last().endedBy == v.ID && old.Seen.After(old.last().Until) {
-		a.mention(old.last(), h.noteMoved(old.last()))
 	}
 	if t.Content.Cause != Activated {
 		return a

@@ -102,7 +102,6 @@ func outcome(a Answer, err error) string {
 
 func TestNameAndTimeGiveTheVolumeThatClientsSaw(t *testing.T) {
 	empty, absent := func(v *Volume) { v.Unwritten = true }, func(v *Volume) { v.Absent = true }
-	idle, written := func(v *Volume) { v.UnchangedSince = 7 }, func(v *Volume) { v.UnchangedSince = 8 }
 	far := func(v *Volume) { v.Cluster = "far" }
 	// A question is NAME@HOUR=ANSWER. A NAME that is a digit stands for that volume's id.
 	for _, c := range []struct {
@@ -135,28 +134,25 @@ func TestNameAndTimeGiveTheVolumeThatClientsSaw(t *testing.T) {
 		{"restored twice from the first", []*life{created(1, "db", 1), created(2, "db", 3).from(Restored, 1, 4), created(3, "db", 6).from(Restored, 1, 7)},
 			"db@3=1 db@6=2 db@0=3"},
 		{"restored beside the living", []*life{created(1, "db", 1).seen(9), created(2, "db", 3).from(Restored, 1, 4)}, "db@2=1 db@5=several db@0=several"},
-		{"moved", []*life{created(1, "db", 1).seen(6).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@3=1 db@5=2 db@0=2"},
-		{"moved, and the old one is removed", []*life{created(1, "db", 1).removed(6).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@5=2 db@0=2"},
-		{"moved, and the new one is removed", []*life{created(1, "db", 1).seen(6).with(idle), created(2, "db", 3).from(Restored, 1, 4).removed(9)}, "db@0=2"},
-		{"written after the move", []*life{created(1, "db", 1).seen(6).with(written), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@0=several"},
-		{"a rehearsal beside an idle volume", []*life{created(1, "db", 1).seen(9).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(6)}, "db@0=several"},
-		{"a rehearsal ends with the idle volume", []*life{created(1, "db", 1).seen(4).with(idle), created(2, "db", 3).from(Restored, 1, 4)}, "db@0=several"},
-		{"written just after the switch-off", []*life{created(1, "db", 1).seen(4).with(idle), created(2, "db", 3).from(Restored, 1, 4).with(func(v *Volume) { v.ClusterWrote = hour(4).Add(1) })},
-			"db@0=2"},
-		{"lost during a long rehearsal", []*life{created(1, "db", 1).seen(8).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@2=1 db@5=several db@0=several"},
+		{"moved", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@3=1 db@5=several db@0=several"},
+		{"moved, and the old one is removed", []*life{created(1, "db", 1).removed(6), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@5=several db@0=several"},
+		{"moved, and the new one is removed", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).removed(9)}, "db@0=several"},
+		{"a rehearsal beside an idle volume", []*life{created(1, "db", 1).seen(9), created(2, "db", 3).from(Restored, 1, 4).seen(6)}, "db@0=several"},
+		{"a rehearsal ends with the idle volume", []*life{created(1, "db", 1).seen(4), created(2, "db", 3).from(Restored, 1, 4)}, "db@0=several"},
+		{"lost during a long rehearsal", []*life{created(1, "db", 1).seen(8), created(2, "db", 3).from(Restored, 1, 4).seen(9)}, "db@2=1 db@5=several db@0=several"},
 		{"removed after a rehearsal", []*life{created(1, "db", 1).removed(8), created(2, "db", 3).from(Restored, 1, 4).seen(5)}, "db@2=1 db@9=several db@0=several 1@0=1"},
 		{"renamed after a rehearsal", []*life{created(1, "db", 1).renamed("old", 8), created(2, "db", 3).from(Restored, 1, 4).with(far)}, "db@0=several old@0=1"},
 		{"its standby is removed after a rehearsal", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).seen(7), created(3, "db", 2).activated(1, 1, 0, 6).removed(8)},
 			"db@0=several"},
 		{"removed after a rehearsal, and restored", []*life{created(1, "db", 1).removed(8), created(2, "db", 3).from(Restored, 1, 4), created(3, "db", 9).from(Restored, 1, 9)}, "db@0=3"},
-		{"a copy in another cluster", []*life{created(1, "db", 1).seen(6).with(idle), created(2, "db", 3).from(Restored, 1, 4).seen(9).with(func(v *Volume) { v.Cluster = "test" })},
+		{"a copy in another cluster", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).seen(9).with(func(v *Volume) { v.Cluster = "test" })},
 			"db@0=several"},
 		{"moved to another cluster, and removed", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).removed(8).with(far)},
 			"db@2=1 db@7=several db@9=several db@0=several 1@0=1 2@0=2"},
-		{"written after the move, and renamed", []*life{created(1, "db", 1).seen(6).with(written), created(2, "db", 3).from(Restored, 1, 4).renamed("old", 8)}, "db@0=several old@0=2"},
+		{"moved, and renamed", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).renamed("old", 8)}, "db@0=several old@0=2"},
 		{"the removed one is restored again", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 1, 4).removed(8).with(far), created(3, "db", 9).from(Restored, 2, 9).with(far)},
 			"db@0=3"},
-		{"a rehearsal is removed", []*life{created(1, "db", 1).seen(9).with(idle), created(2, "db", 3).from(Restored, 1, 4).removed(8)}, "db@9=1 db@0=1"},
+		{"a rehearsal is removed", []*life{created(1, "db", 1).seen(9), created(2, "db", 3).from(Restored, 1, 4).removed(8)}, "db@9=1 db@0=1"},
 		{"an unrelated namesake is removed", []*life{created(1, "db", 1).seen(6), created(2, "db", 3).from(Restored, 9, 4).removed(8).with(far)}, "db@0=1"},
 		{"restored under another name", []*life{created(1, "db", 1), created(2, "old", 3).from(Restored, 1, 4)}, "db@5=1 db@0=1 old@5=2"},
 		{"recovered", []*life{created(1, "db", 1), created(2, "db", 4).from(Recovered, 1, 4)}, "db@3=1 db@5=2 db@0=2"},

@@ -147,14 +147,9 @@ func (h *History) noteReplaced(t *Term, by *volume) string {
 	return fmt.Sprintf("%.8s of cluster %s took the place of %.8s at %s; for its data, use --source %.8[1]s", by.ID, by.Cluster, t.Volume, h.words.FormatTime(t.Until))
 }
 
-func (h *History) noteMoved(old *Term) string {
-	return fmt.Sprintf("this is the %s that was restored at %s; its original kept running, but got no more writes; for the original, use --source %.8s",
-		old.Name, h.words.FormatTime(old.Until), old.Volume)
-}
-
-func (h *History) noteEndedOriginal(old *Term) string {
-	return fmt.Sprintf("this is a restored copy of %s, whose original ran beside it until %s; if the copy was a rehearsal, use --source %.8s",
-		old.Name, h.words.FormatTime(old.Until), old.Volume)
+func (h *History) noteOriginal(restored, original *Term) string {
+	return fmt.Sprintf("this is the %s that was restored at %s; its original kept running; for the original, use --source %.8s",
+		restored.Name, h.words.FormatTime(restored.From), original.Volume)
 }
 
 func (h *History) noteCopies(t *Term, copies []*Term) string {

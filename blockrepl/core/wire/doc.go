@@ -113,13 +113,17 @@
 //	31 Ask            u64 id, text method, text path, blob body
 //	32 Answer         u64 id, u16 status, blob body
 //	33 Clients        blob table
-//	34 Scrub          u64 id, flag reply, blob body
+//	34                no longer used
 //	35 Allowance      flag granted, u64 request-parts, u64 bytes, u16 clients, flag lacks-requests, flag lacks-bytes
 //	36 Quiet          u32 writes, u32 busy
 //	37 Beat           i64 every
 //	38 Rest           epoch, i64 offer, u64 last
-//	39 BlockQuery     epoch, u64 id, list(size lo, size hi) extents, list(u64) hashes; since version 7
-//	40 Hung           i64 for; since version 7
+//	39 BlockQuery     epoch, u64 id, list(size lo, size hi) extents, list(u64) hashes
+//	40 Hung           i64 for
+//	41 PassOn         list(server) to, i64 wait, Append
+//	42 Passed         epoch, u32 count; records
+//	43 Detour         epoch, u64 commit, u64 floor, server via, u64 first, pos last, i64 within
+//	44 Missed         epoch, server to, u64 first
 //
 // Greeting is the released name of [StatusMessage], and Rest is the released name of [Quiesce].
 //

@@ -348,12 +348,6 @@ func (m *Answer) fields(c *coder) {
 
 func (m *Clients) fields(c *coder) { c.blob("table", &m.Table) }
 
-func (m *Scrub) fields(c *coder) {
-	c.u64("id", &m.ID)
-	c.flag("reply", &m.Reply)
-	c.blob("body", &m.Body)
-}
-
 func (m *Allowance) fields(c *coder) {
 	c.flag("granted", &m.Granted)
 	c.u64("request-parts", &m.RequestParts)
@@ -376,4 +370,31 @@ func (m *Quiesce) fields(c *coder) {
 	c.epoch("epoch", &m.Epoch)
 	c.clock("offer", &m.Offer)
 	c.seq("last", &m.Last)
+}
+
+func (m *PassOn) fields(c *coder) {
+	list(c, "to", &m.To, MaxServers, 8, func(c *coder, id *record.ServerID) { c.server("server", id) })
+	c.size("wait", &m.Wait)
+	m.Append.fields(c)
+}
+
+func (m *Passed) fields(c *coder) {
+	c.epoch("epoch", &m.Epoch)
+	c.records(&m.Records, record.DecodeNext)
+}
+
+func (m *Detour) fields(c *coder) {
+	c.epoch("epoch", &m.Epoch)
+	c.seq("commit", &m.Commit)
+	c.seq("floor", &m.Floor)
+	c.server("via", &m.Via)
+	c.seq("first", &m.First)
+	c.pos("last", &m.Last)
+	c.size("within", &m.Within)
+}
+
+func (m *Missed) fields(c *coder) {
+	c.epoch("epoch", &m.Epoch)
+	c.server("to", &m.To)
+	c.seq("first", &m.First)
 }

@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -23,7 +24,7 @@ type Hello struct {
 	Incarnation            record.Incarnation
 	Nonce                  Nonce
 	Cluster                string
-	Software               string // name and version, for display
+	Software               string // the program's name, a space and its version
 }
 
 // Verdict is each side's answer to the other's Hello.
@@ -94,10 +95,11 @@ func Check(mine *Side, theirs *Hello) (version uint16, err error) {
 		return 0, &RefusedError{Peer: theirs.Server, Cause: c, Reason: fmt.Sprintf(format, args...)}
 	}
 	version = min(mine.VersionMax, theirs.VersionMax)
+	_, release, _ := strings.Cut(theirs.Software, " ")
 	switch {
-	case theirs.VersionMax < min(mine.VersionMin, OldestVersion):
+	case theirs.VersionMax < min(mine.VersionMin, OldestVersion), theirs.VersionMax == OldestVersion && IsTooOld(release):
 		return refuse(CauseVersion, "server %s (%s) is too old to run beside server %s (%s): upgrade all servers to %s first, or stop all servers once and upgrade them together",
-			theirs.Server, theirs.Software, mine.Server, mine.Software, bridgeRelease)
+			theirs.Server, theirs.Software, mine.Server, mine.Software, PreviousRelease)
 	case version == 0 || version < max(mine.VersionMin, theirs.VersionMin):
 		return refuse(CauseVersion, "server %s (%s) speaks protocol versions %d to %d, server %s (%s) speaks %d to %d; upgrade the older one",
 			mine.Server, mine.Software, mine.VersionMin, mine.VersionMax,

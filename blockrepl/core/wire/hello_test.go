@@ -79,7 +79,7 @@ func TestBothSidesLearnTheReasonForARefusal(t *testing.T) {
 		{"dialler does not know the other", func(a, b *Side) { a.Known = abc[:1] }, CauseUnknown, []string{"server b is not in the configuration of server a"}},
 		{"acceptor does not know the other", func(a, b *Side) { b.Known = abc[1:] }, CauseUnknown, []string{"server a is not in the configuration of server b"}},
 		{"another server answers", func(a, b *Side) { a.Expect = abc[2] }, CauseWrongServer, []string{"server b answers", "dialled c"}},
-		{"no common version", func(a, b *Side) { a.VersionMax, b.VersionMin, b.VersionMax = 6, 7, 9 }, CauseVersion, []string{"3 to 6", "7 to 9", "0.a", "0.b"}},
+		{"no common version", func(a, b *Side) { a.VersionMax, b.VersionMin, b.VersionMax = 97, 98, 99 }, CauseVersion, []string{"3 to 97", "98 to 99", "0.a", "0.b"}},
 		{"no version at all", func(a, b *Side) { b.VersionMin, b.VersionMax = 0, 0; a.VersionMin = 0 }, CauseVersion, []string{"0 to 0"}},
 	} {
 		for _, swap := range []bool{false, true} {
@@ -258,12 +258,40 @@ func FuzzHandshake(f *testing.F) {
 }
 
 func TestTooOldServerIsToldHowToUpgrade(t *testing.T) {
-	mine := side("a")
-	mine.VersionMin, mine.VersionMax = OldestVersion, Version
-	_, err := Check(mine, &side("b").Hello)
-	for _, want := range []string{"server b (", "is too old", "upgrade all servers to 0.4.0 first", "stop all servers once"} {
-		if !refusedFor(err, CauseVersion) || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
+	for _, c := range []struct {
+		wire     uint16
+		software string
+		refused  bool
+	}{
+		{6, "blockrepl 0.4.0", true},
+		{6, "", true},
+		{7, "blockrepl 0.5.0", true},
+		{7, "blockrepl 0.5.0-dev", true},
+		{7, "blockrepl v0.5.1", true},
+		{7, "blockrepl 1:0.5.0+dfsg-2", true},
+		{7, "blockrepl 0.6.0-dev", true},
+		{7, "blockrepl 0.6.0~dev", true},
+		{7, "blockrepl 0.6.0", false},
+		{7, "blockrepl 0.6.0-0.5.el9", false},
+		{7, "blockrepl 0.6.1-dev", false},
+		{7, "blockrepl nightly", false},
+		{7, "", false},
+		{8, "blockrepl 0.1.0-fork", false},
+	} {
+		mine, theirs := side("a"), side("b")
+		mine.VersionMin, mine.VersionMax = OldestVersion, Version
+		theirs.VersionMin, theirs.VersionMax, theirs.Software = c.wire-1, c.wire, c.software
+		version, err := Check(mine, &theirs.Hello)
+		if !c.refused {
+			if err != nil || version != c.wire {
+				t.Errorf("%q: got version %d, %v; want %d", c.software, version, err, c.wire)
+			}
+			continue
+		}
+		for _, want := range []string{"server b (" + c.software, "is too old", "upgrade all servers to 0.6.0 first", "stop all servers once"} {
+			if !refusedFor(err, CauseVersion) || !strings.Contains(err.Error(), want) {
+				t.Errorf("%q: got %v, want %q", c.software, err, want)
+			}
 		}
 	}
 }

@@ -47,12 +47,15 @@ var makers = [1 << 8]func() coded{
 	TypeAsk:           empty[Ask],
 	TypeAnswer:        empty[Answer],
 	TypeClients:       empty[Clients],
-	TypeScrub:         empty[Scrub],
 	TypeAllowance:     empty[Allowance],
 	TypeQuiet:         empty[Quiet],
 	TypeBeat:          empty[Beat],
 	TypeQuiesce:       empty[Quiesce],
 	TypeHung:          empty[Hung],
+	TypePassOn:        empty[PassOn],
+	TypePassed:        empty[Passed],
+	TypeDetour:        empty[Detour],
+	TypeMissed:        empty[Missed],
 }
 
 func empty[M any]() coded { return any(new(M)).(coded) }
@@ -65,7 +68,7 @@ func newMessage(t Type) coded {
 	return makers[t]()
 }
 
-// releasedNames has the names that release 0.4.0 gave to two messages. Errors and golden files keep these names.
+// releasedNames has the names that two messages have in errors and in golden files.
 var releasedNames = map[Type]string{TypeStatusMessage: "Greeting", TypeQuiesce: "Rest"}
 
 // String returns the message's name.

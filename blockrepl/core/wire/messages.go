@@ -404,14 +404,6 @@ type Clients struct {
 	Table []byte // the sender's encoded client map, as in Join.Table
 }
 
-// Scrub is a request of package scrub to another copy, or the reply to the request with the same ID. Unlike Ask it
-// travels on every link, because a repair must not depend on TLS.
-type Scrub struct {
-	ID    uint64
-	Reply bool
-	Body  []byte // JSON
-}
-
 // Allowance carries tokens for a volume with rate limits. A slave asks the master for tokens with it, and the master
 // grants them with Granted set. See package throttle.
 type Allowance struct {
@@ -447,4 +439,35 @@ type Quiesce struct {
 	Epoch record.Epoch
 	Offer int64      // identifies the offer
 	Last  record.Seq // the end of the master's journal
+}
+
+// PassOn is an Append whose records the slave also passes on to other slaves. It and the next three messages never
+// reach the state machine; see package detour.
+type PassOn struct {
+	To   []record.ServerID
+	Wait int64 // how long records wait for the master's own links, in nanoseconds
+	Append
+}
+
+// Passed carries the records of a PassOn to another slave, which uses them only if a Detour announces them.
+type Passed struct {
+	Epoch   record.Epoch
+	Records []*record.Record
+}
+
+// Detour stands in the master's stream for an Append whose records another slave passes on.
+type Detour struct {
+	Epoch         record.Epoch
+	Commit, Floor record.Seq // as in Append
+	Via           record.ServerID
+	First         record.Seq
+	Last          record.Pos
+	Within        int64 // how long to wait for the records, in nanoseconds
+}
+
+// Missed tells the master that the detour that begins with record First has not reached the slave To.
+type Missed struct {
+	Epoch record.Epoch
+	To    record.ServerID
+	First record.Seq
 }

@@ -93,7 +93,8 @@ func (r *Reader) next() (Frame, error) {
 // of such a frame is the number of its records.
 func (r *Reader) hasOneLargeRecord(h *header) bool {
 	size := h.length - h.head
-	if h.typ != TypeAppend && h.typ != TypeForward || size < record.HeaderSize+record.ReuseMin || size > record.MaxPayload {
+	streamed := h.typ == TypeAppend || h.typ == TypeForward || h.typ == TypePassOn || h.typ == TypePassed
+	if !streamed || size < record.HeaderSize+record.ReuseMin || size > record.MaxPayload {
 		return false
 	}
 	fields, err := r.r.Peek(h.head) // an error recurs when the body is read

@@ -38,13 +38,16 @@ const (
 	TypeAsk           Type = 31
 	TypeAnswer        Type = 32
 	TypeClients       Type = 33
-	TypeScrub         Type = 34
 	TypeAllowance     Type = 35
 	TypeQuiet         Type = 36
 	TypeBeat          Type = 37
 	TypeQuiesce       Type = 38
 	TypeBlockQuery    Type = 39
 	TypeHung          Type = 40
+	TypePassOn        Type = 41
+	TypePassed        Type = 42
+	TypeDetour        Type = 43
+	TypeMissed        Type = 44
 )
 
 func (*StatusMessage) messageType() Type { return TypeStatusMessage }
@@ -80,10 +83,13 @@ func (*Idle) messageType() Type          { return TypeIdle }
 func (*Ask) messageType() Type           { return TypeAsk }
 func (*Answer) messageType() Type        { return TypeAnswer }
 func (*Clients) messageType() Type       { return TypeClients }
-func (*Scrub) messageType() Type         { return TypeScrub }
 func (*Allowance) messageType() Type     { return TypeAllowance }
 func (*Quiet) messageType() Type         { return TypeQuiet }
 func (*Beat) messageType() Type          { return TypeBeat }
 func (*Quiesce) messageType() Type       { return TypeQuiesce }
 func (*BlockQuery) messageType() Type    { return TypeBlockQuery }
 func (*Hung) messageType() Type          { return TypeHung }
+func (*PassOn) messageType() Type        { return TypePassOn }
+func (*Passed) messageType() Type        { return TypePassed }
+func (*Detour) messageType() Type        { return TypeDetour }
+func (*Missed) messageType() Type        { return TypeMissed }

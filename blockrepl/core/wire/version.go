@@ -1,43 +1,28 @@
 package wire
 
-// The range of protocol versions that this program speaks: its own, and that of the previous release.
-// Only the handshake compares them. Other code asks whether a peer has a [Capability], so that it stays
-// right when these numbers move.
+import "regexp"
+
+// The range of protocol versions that this program speaks: its own, and that of the previous release. Every release
+// raises both, even if no message changes, because the version also tells which servers are not upgraded yet; see
+// directory.View.Behind.
 const (
-	Version       = 7
-	OldestVersion = 6
+	Version       = 8
+	OldestVersion = 7
 )
 
-// bridgeRelease is the release that speaks OldestVersion and the version before it. An older cluster upgrades to it first.
-const bridgeRelease = "0.4.0"
+// DetourVersion is the first version with PassOn, Passed, Detour and Missed.
+const DetourVersion = 8
 
-// Capability is something that only newer servers can do. Its value is the first protocol version that has it.
-// When OldestVersion reaches that value, every peer has the capability: delete it, and the code for its absence.
-type Capability uint16
+// PlainSnapshotsVersion is the first version that carries snapshots and their lists over a link without TLS.
+const PlainSnapshotsVersion = 8
 
-// CanReadLayers means that the server reads those bases of an archive that store only the changed blocks.
-const CanReadLayers Capability = 7
+// PreviousRelease is the oldest release beside which this program runs.
+const PreviousRelease = "0.6.0"
 
-// CanListChanges means that the server tracks which blocks have changed, lists them for a resync, and answers a
-// BlockQuery.
-const CanListChanges Capability = 7
+// beforePrevious matches the versions before PreviousRelease, which include its own development builds. A packager may
+// have added an epoch, a "v" or a suffix.
+var beforePrevious = regexp.MustCompile(`^(\d+:)?v?0\.([1-5]\.|6\.0[-~]dev)`)
 
-// CanKeepProjects means that the server stores the projects and the shares, and enforces their rules.
-const CanKeepProjects Capability = 7
-
-// In reports whether a peer that speaks this protocol version has the capability.
-func (c Capability) In(version uint16) bool { return version >= uint16(c) }
-
-// CanHearOfHang means that the server understands the message Hung, with which a peer reports that its journal hangs.
-const CanHearOfHang Capability = 7
-
-// CanCallByPath means that the server serves each remote call from a peer at a URL path of its own, including the calls
-// of a scrub.
-const CanCallByPath Capability = 7
-
-// CanCarryIdentity means that the server says for whom it sends a request, and checks the rights of a request that a
-// peer forwards.
-const CanCarryIdentity Capability = 7
-
-// CanKeepAudit means that the server records the commands of its clients, and copies the audit trail of its peers.
-const CanKeepAudit Capability = 7
+// IsTooOld reports whether a program's version is older than PreviousRelease. It is false for a version that names no
+// release. Release 0.5.0 speaks OldestVersion too, so only the program's version tells the two apart.
+func IsTooOld(version string) bool { return beforePrevious.MatchString(version) }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"io/fs"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -8,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/report/status"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/journaltool"
 )
 
 // Comes from: the program that runs a server. Does: builds the API, and starts its plugs. Goes to:
@@ -25,6 +26,8 @@ type Options struct {
 	MaxConnections int
 	// Certificates returns the certificates that the server depends on, for the status and the metrics. It may be nil.
 	Certificates func() []client.CertificateStatus
+	// Root is the host's file system, in which the status finds the kernel's reports. It may be nil.
+	Root fs.FS
 	// Reconnect becomes operation.Host.Reconnect. It may be nil.
 	Reconnect func(client.ReconnectRequest) client.ReconnectReport
 	// Intercept, if not nil, sees each request that has passed the access check. If it reports true, it has answered the
@@ -36,6 +39,8 @@ type Options struct {
 
 // API is the http.Handler of a server's admin API. It is safe for concurrent use.
 type API struct {
+	*status.Reporter
+
 	server *server.Server
 	host   *operation.Host
 	page   http.Handler
@@ -45,10 +50,6 @@ type API struct {
 	router *http.ServeMux
 	// programHandlers maps the Pattern of a row of programRoutes to the http.HandlerFunc that Handle has given it.
 	programHandlers sync.Map
-
-	epochs journaltool.EpochCache
-	// pollSlots is a semaphore that bounds how many polls of the whole cluster run at once.
-	pollSlots chan struct{}
 }
 
 // New returns the API of a server, which need not be started yet. The API also handles commands that peers
@@ -57,9 +58,10 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &API{server: s, opt: o, pollSlots: make(chan struct{}, pollsMax)}
+	d := &API{server: s, opt: o}
 	d.host = &operation.Host{Server: s, Log: o.Logger, Front: d, Reconnect: o.Reconnect}
-	d.page = web.New(withDoors{d})
+	d.Reporter = status.New(d.host, status.Options{LimitedDoors: o.LimitedDoors, MaxConnections: o.MaxConnections, Certificates: o.Certificates, Root: o.Root})
+	d.page = web.New(pageSource{d})
 	d.plugIn(features)
 	for _, p := range d.host.Plugs {
 		if p.Start != nil {
@@ -69,7 +71,8 @@ func New(s *server.Server, o Options, features ...operation.Feature) *API {
 	d.routes = d.table()
 	s.DeclareEvents(operation.EventsOf(d.routes))
 	d.router = newRouter(d.routes)
-	d.serveRoutes()
+	s.Relay.SetClassifier(operation.Classify)
+	d.ServePeers()
 	s.SetHandler(d)
 	for _, p := range d.host.Plugs {
 		if p.Ready != nil {

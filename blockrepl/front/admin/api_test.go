@@ -69,33 +69,33 @@ func TestCommandsAreAnsweredOrRefusedWithAdvice(t *testing.T) {
 		c.Start(0, 1, 2)
 		c.Connect(0, "client").Write(0, []byte("x"))
 		c.AwaitHealthy(0, 1, 2)
-		dry, code := servertest.Ask[client.PromoteReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/promote", `{"dry_run":true}`)
+		dry, code := servertest.Ask[client.PromoteReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/promotions", `{"dry_run":true}`)
 		if code != http.StatusOK || !dry.Allowed || !dry.Graceful || dry.Candidate != "b" || len(dry.Servers) != 3 {
 			t.Errorf("dry run %d: %+v", code, dry)
 		}
-		for _, q := range []struct{ server, path, body, code string }{
-			{"0", "promote", `{"no_such_key":1}`, "bad-request"},
-			{"0", "forget", `{"server":"NO ID"}`, "bad-request"},
-			{"0", "forget", `{"server":"a"}`, "refused"},
-			{"0", "resolve", `{"keep":"NO ID"}`, "bad-request"},
-			{"0", "resolve", `{"keep":"a"}`, "refused"},
-			{"0", "resize", `{"size_bytes":1000}`, "bad-request"},
-			{"0", "resize", `{"size_bytes":512}`, "refused"},
-			{"0", "set", `{"on_degraded":"perhaps"}`, "bad-request"},
-			{"0", "set", `{"keep_bytes":-1}`, "bad-request"},
-			{"0", "verify", `{"from":"a"}`, "bad-request"},
+		for _, q := range []struct{ method, path, body, code string }{
+			{"POST", "/promotions", `{"no_such_key":1}`, "bad-request"},
+			{"POST", "/forget", `{"server":"NO ID"}`, "bad-request"},
+			{"POST", "/forget", `{"server":"a"}`, "refused"},
+			{"POST", "/resolve", `{"keep":"NO ID"}`, "bad-request"},
+			{"POST", "/resolve", `{"keep":"a"}`, "refused"},
+			{"PATCH", "", `{"size_bytes":1000}`, "bad-request"},
+			{"PATCH", "", `{"size_bytes":512}`, "refused"},
+			{"PATCH", "", `{"on_degraded":"perhaps"}`, "bad-request"},
+			{"PATCH", "", `{"keep_bytes":-1}`, "bad-request"},
+			{"POST", "/verify", `{"from":"a"}`, "bad-request"},
 		} {
-			e, status := servertest.Ask[client.CommandError](t, c.Servers[q.server[0]-'0'], "POST", "/v1/volumes/vol0/"+q.path, q.body)
+			e, status := servertest.Ask[client.CommandError](t, c.Servers[0], q.method, "/v1/volumes/vol0"+q.path, q.body)
 			if e.Code != q.code || e.Text == "" || status < 400 {
-				t.Errorf("%s %s at %s: got %d %+v, want code %s", q.path, q.body, q.server, status, e, q.code)
+				t.Errorf("%s %s %s: got %d %+v, want code %s", q.method, q.path, q.body, status, e, q.code)
 			}
 		}
 		c.Kill(0)
-		rep, _ := servertest.Ask[client.PromoteReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/promote", `{"dry_run":true}`)
+		rep, _ := c.Operator(1).Promote(t.Context(), "vol0", client.PromoteRequest{DryRun: true})
 		if rep.Graceful || len(rep.Servers) != 3 || rep.InSync == nil || rep.Warning != "" {
 			t.Errorf("dry run without the master: %+v", rep)
 		}
-		done, code := servertest.Ask[client.PromoteReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/promote", `{"old_master_dead":true}`)
+		done, code := servertest.Ask[client.PromoteReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/promotions", `{"old_master_dead":true}`)
 		if code != http.StatusOK || !done.Allowed || done.Epoch == "" || strings.Join(done.InSync, "") != "bc" ||
 			!strings.HasPrefix(done.Warning, "a must not be promoted") {
 			t.Errorf("promote %d: %+v", code, done)

@@ -46,7 +46,8 @@ func (d *API) recordersOf(q *Request) (recorders audited) {
 
 // beginAudit reports the beginning of an admitted command, and returns the context in which it runs.
 func (d *API) beginAudit(ctx context.Context, q *Request) context.Context {
-	_, q.isCommand = q.Route.Command(q.Body)
+	_, audited := q.Route.Command(q.Body)
+	q.isCommand = audited && !q.DryRun && !q.isAdapter()
 	if q.isCommand {
 		q.audited = d.recordersOf(q)
 	}
@@ -68,9 +69,11 @@ func (d *API) endAudit(q *Request) {
 	}
 }
 
+func (q *Request) isAdapter() bool { return q.input != nil && q.Route.IsAdapter(q.input.Query) }
+
 // failedAsAdapter reports whether an adapter's change has failed on this server, and no entry of its calls says so.
 func failedAsAdapter(q *Request) bool {
-	changes := q.Route.Adapter && q.Route.Changes && !q.DryRun && !q.input.Flag(operation.DryRun.Name)
+	changes := q.isAdapter() && q.Route.Changes && !q.DryRun
 	return changes && q.Outcome.Failure != nil && q.Outcome.AnsweredBy == "" && !q.callFailed.Load()
 }
 
@@ -86,7 +89,7 @@ func endingOf(q *Request) operation.Ending {
 	}
 	return operation.Ending{
 		Outcome: outcome, Failure: q.Outcome.Failure, Denied: q.Outcome.Denied, Hidden: isType[hiddenError](q.Outcome.Denied),
-		Forbidden: q.Outcome.Denied != nil || q.Outcome.Status == http.StatusForbidden && !q.Route.Adapter, // an adapter's call has its own entry
+		Forbidden: q.Outcome.Denied != nil || q.Outcome.Status == http.StatusForbidden && !q.isAdapter(), // an adapter's call has its own entry
 	}
 }
 

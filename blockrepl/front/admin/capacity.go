@@ -22,7 +22,7 @@ func (e exporter) space(prefix, of string, s client.DiskSpace) {
 	e.Gauge(prefix+"_size_bytes", float64(s.SizeBytes), "The size of "+of+".")
 	e.Gauge(prefix+"_free_bytes", float64(s.FreeBytes), "The free space of "+of+".")
 	e.Gauge(prefix+"_promised_bytes", float64(s.PromisedBytes), "The full sizes of the copies on "+of+".")
-	for by, bytes := range map[string]int64{"images": s.ImageBytes, "bookmarks": s.BookmarkBytes, "journals": s.JournalBytes,
+	for by, bytes := range map[string]int64{"images": s.ImageBytes, "bookmarks": s.SnapshotBytes, "journals": s.JournalBytes,
 		"removed": s.RemovedBytes, "other": s.OtherBytes} {
 		e.with("by", by).Gauge(prefix+"_used_bytes", float64(bytes), "The space of "+of+" that is used by: images, snapshots, journals, removed, other.")
 	}
@@ -41,26 +41,23 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 		e.space("disk", "the disk", disk.DiskSpace)
 		e.Gauge("disk_overcommit", disk.Overcommit, "The overcommit limit: the full sizes of the disk's copies may add up to this multiple of its size; 0: no limit.")
 		e.Gauge("disk_growth_bytes", float64(disk.GrowthBytes), "The change of the disk's used space in the last day.")
-		e.Gauge("disk_snapshot_free_bytes", float64(disk.SnapshotFreeBytes), "How much more the disk can take before a named snapshot is deleted from it; 0 if it keeps no snapshots.")
+		e.Gauge("disk_snapshot_free_bytes", float64(disk.SnapshotFreeBytes), "How much more the disk can take before new snapshots are refused; 0 if it keeps no snapshots.")
 		e.Gauge("disk_largest_volume_bytes", float64(disk.LargestBytes), "The largest new volume of which the disk would take a copy.")
 	}
 	if len(disks) == 0 || !d.exportsCluster() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, scrapeWait)
-	defer cancel()
-	st := d.PollStatus(ctx, "")
-	if ctx.Err() != nil { // a poll that was cut short takes running servers for absent
+	st, complete := d.PollForMetrics(ctx)
+	if !complete {
 		return
 	}
-	d.addClocksAndDoors(&st, d.server.Clocks().LastOffsets())
 	e.findings(concern.Of(&st))
 	c := st.Capacity
 	e.space("cluster", "the cluster's disks", c.DiskSpace)
 	e.Gauge("cluster_largest_volume_bytes", float64(c.LargestBytes), "The largest volume that can be created.")
 	e.Gauge("cluster_uncounted", float64(len(c.Uncounted)), "Servers and disks that the cluster's figures omit.")
 	if c.Loss != nil {
-		e.Gauge("cluster_largest_server_fits", operation.OneIf(c.Loss.Fits), "1 if the copies of the server with the most data would fit on the others.")
+		e.Gauge("cluster_largest_server_fits", operation.OneIf(c.Loss.Fits), "0 if the other servers lack the space for the copies of the server with the most data.")
 	}
 	for _, t := range c.Tags {
 		e := e.with("tag", t.Tag)
@@ -74,4 +71,20 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 func (d *API) exportsCluster() bool {
 	before := d.server.Directory().View().Where(func(s directory.Seen) bool { return s.Linked() && !s.Door && s.ID.Compare(d.server.ID()) < 0 })
 	return len(before) < capacityExporters
+}
+
+// findings exports a series for each kind of finding and each subject that has one.
+func (e exporter) findings(list []client.Finding) {
+	type series struct{ kind, severity, subject, name string }
+	counts := map[series]float64{}
+	for _, f := range list {
+		for _, name := range f.Subject.Names {
+			counts[series{string(f.Kind), string(f.Severity), string(f.Subject.Type), name}]++
+		}
+	}
+	for s, n := range counts {
+		// The label is not called severity, because alert rules set that one to route their alerts.
+		e.with("kind", s.kind).with("level", s.severity).with("subject", s.subject).with("name", s.name).
+			Gauge("findings", n, "Findings in the cluster's status, by kind, severity (level) and subject.")
+	}
 }

@@ -54,7 +54,9 @@ func TestCommandsKeepToTheOvercommitLimit(t *testing.T) {
 			what string
 			do   func() (any, error)
 		}{
-			{"create", func() (any, error) { return op.Create(ctx, "new", client.CreateRequest{SizeBytes: mib, Force: true}) }},
+			{"create", func() (any, error) {
+				return op.Create(ctx, "new", client.CreateRequest{SizeBytes: mib, IgnoreSpace: true, NoMajority: true})
+			}},
 			{"create on named servers", func() (any, error) {
 				return op.Create(ctx, "named", client.CreateRequest{SizeBytes: mib, Servers: []string{"a"}, Async: []string{"c"}})
 			}},
@@ -65,7 +67,7 @@ func TestCommandsKeepToTheOvercommitLimit(t *testing.T) {
 				return op.Clone(ctx, "vol0", client.CloneRequest{At: "monday", To: "twin"}, func(client.WorkStatus) {})
 			}},
 			{"resize", func() (any, error) {
-				return op.Resize(ctx, "vol0", client.ResizeRequest{SizeBytes: 2 * mib, Force: true})
+				return op.Resize(ctx, "vol0", client.ResizeRequest{SizeBytes: 2 * mib, IgnoreSpace: true, NoMajority: true})
 			}},
 			{"restore", func() (any, error) { return op.Restore(ctx, "gone", client.RestoreRequest{}) }},
 			{"member add", func() (any, error) {

@@ -2,7 +2,7 @@
 // the types of package client.
 //
 // It makes no decisions. A command becomes an event for the volume's state machine or, for disk work, a call
-// into package server. This package turns the resulting facts into text.
+// into package server.
 //
 //	api.go              API, and its options
 //	routes.go           the one table of routes; its rows are in routes_*.go
@@ -12,20 +12,14 @@
 //	owners.go           finds the volume that a request names, and its project
 //	view.go             builds the answers for a sender who is limited to projects; view_events.go has the events and jobs
 //	attempt.go          reports commands and refusals to the plug that keeps the audit trail
-//	audit_failure.go    finds the failures in reports that have the status 200
+//	removed_routes.go   tells a program of 0.6.0 to upgrade
 //	openapi.go          describes the table of routes in OpenAPI
 //	handlers.go         runs a request's operation, and answers
 //	forward.go          passes a request on to the server that must answer it
-//	report.go           the status of a volume
-//	poll.go             the status of the whole cluster
-//	list.go             the list of volumes
-//	selection.go        which volumes a request for either means, and which servers it needs
-//	trouble.go          adds the problems of this server's disks and clients to the status
+//	status.go           answers with the status and the list of volumes, which package status gathers
 //	metrics.go          the status as numbers
 //	metrics_brief.go    the same for many volumes
 //	guard.go            the HTTP servers: checks against foreign web pages, and limits
 //
 // Package operation explains how a command is declared.
-//
-// To extend the status, add a field to client.VolumeStatus and set it in report.go.
 package admin

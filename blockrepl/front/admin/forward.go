@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -19,11 +22,11 @@ import (
 
 // send has another server answer a request, and returns that answer undecoded.
 func (d *API) send(ctx context.Context, method string, f operation.Forward, body []byte) (status int, text []byte, err error) {
-	status, text, err = d.server.Forward(ctx, f.To, method, f.URI, body)
+	status, text, err = d.server.Forward(ctx, f.To, method, f.URI, withForce(f.URI, body))
 	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && method != http.MethodGet {
 		e := client.CommandError{Text: "the outcome is unknown: " + err.Error() + "; the command may still take effect; the status shows whether it did", Code: client.CodeTimeout}
 		if name := operation.InputOf(ctx).Target.Name; name != "" {
-			e.Next = "blockrepl status " + name
+			e.Next = finding.Run("status", name).Text
 		}
 		return 0, nil, &operation.Failure{Status: http.StatusGatewayTimeout, Body: e}
 	}
@@ -41,8 +44,8 @@ func (d *API) forwardTo(w http.ResponseWriter, r *http.Request, f operation.Forw
 		operation.Refuse(w, err)
 		return
 	}
-	noteForwardedFailure(requestOf(r), status, text)
 	if status == http.StatusOK {
+		requestOf(r).Outcome.Failure = failureOfStream(requestOf(r).Route, text)
 		requestOf(r).finishCommand()
 	}
 	w.Header().Set("Content-Type", mediaType)
@@ -51,8 +54,18 @@ func (d *API) forwardTo(w http.ResponseWriter, r *http.Request, f operation.Forw
 	_, _ = w.Write(text) // fails only if the caller has gone
 }
 
-// PassOn serves a request addressed to a specific server.
-func (d *API) PassOn(w http.ResponseWriter, r *http.Request) {
+// failureOfStream returns the failure in the last line of a restore's progress, or nil.
+func failureOfStream(rt *operation.Route, answer []byte) *client.CommandError {
+	var last client.RestoreUpdate
+	if rt.Answer == operation.TypeOf[client.RestoreUpdate]() {
+		answer = bytes.TrimSpace(answer)
+		_ = json.Unmarshal(answer[bytes.LastIndexByte(answer, '\n')+1:], &last) // the sender gets the line as it is
+	}
+	return last.Failure
+}
+
+// passOn serves a request addressed to a specific server.
+func (d *API) passOn(w http.ResponseWriter, r *http.Request) {
 	to, err := record.ParseServerID(r.PathValue("server"))
 	var body []byte
 	if err == nil {
@@ -82,6 +95,6 @@ func (d *API) passOnRoutes() []operation.Route {
 	return []operation.Route{{
 		Pattern: passOnPattern, Action: access.ManageServers, Internal: true,
 		Summary: "Have a named server answer the request /v1/{path}.",
-		Handler: operation.Raw[operation.None, operation.None](d.PassOn),
+		Handler: operation.Raw[operation.None, operation.None](d.passOn),
 	}}
 }

@@ -24,7 +24,7 @@ func TestCommandGoesToAPeerIfTheCopyIsRemovedUnderIt(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		var all sync.WaitGroup
 		all.Go(func() {
-			c.Must(c.Operator(2).ByID(db.UUID).Bookmark(t.Context(), "db", client.BookmarkRequest{Name: "monday"}))
+			c.Must(c.Operator(2).ByID(db.UUID).Snapshot(t.Context(), "db", client.SnapshotRequest{Name: "monday"}))
 		})
 		time.Sleep(time.Millisecond)
 		all.Go(func() { c.Servers[2].Host().End(func() *volume.Volume { return v }, func(volume.Life) {}) })

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"path"
 	"reflect"
 	"strings"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -46,6 +48,8 @@ type Request struct {
 	audited   audited
 	// callFailed is set once the audit trail has the failure of one of the request's calls.
 	callFailed atomic.Bool
+	// passedTo is the last server that has answered one of the request's calls that are commands.
+	passedTo atomic.Pointer[record.ServerID]
 }
 
 // Outcome says how a request has ended.
@@ -96,8 +100,14 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q.Identity.At = cmp.Or(q.Identity.At, d.server.ID().String())
 	q.Identity.For = cmp.Or(q.Identity.For, claimOf(r))
 	r = r.WithContext(r.Context()) // a copy, because match and describe change it
+	renamePromotion(q, r)
+	renameForce(q, r)
 	route := d.match(r)
 	d.describe(q, route, r)
+	if err := refuseRemoved(q, r); err != nil {
+		operation.Refuse(w, err)
+		return
+	}
 	r = r.WithContext(q.attach(r.Context()))
 	out := &outcomeWriter{ResponseWriter: w}
 	defer func() {
@@ -174,7 +184,7 @@ func (d *API) describe(q *Request, route *operation.Route, r *http.Request) {
 	if strings.Contains(route.Pattern, "/v1/servers/{server}/") {
 		q.Server = r.PathValue("server")
 	}
-	if route.Pattern == passOnPattern { // check the request here too, because a server of 0.4.0 would not
+	if route.Pattern == passOnPattern { // the rights and the audit entry are those of the request that is passed on
 		inner := &http.Request{Method: r.Method, URL: passedURL(r)}
 		q.Route = d.match(inner)
 		name = inner.PathValue("name")
@@ -191,6 +201,8 @@ func (d *API) describe(q *Request, route *operation.Route, r *http.Request) {
 		}
 	}
 	q.dropped = checkInput(q, r)
+	q.DryRun = q.DryRun || q.dropped == nil && q.input.Has(operation.DryRun)
+	q.input.DryRun = q.DryRun
 	q.Needs = q.Route.NeedsOf(name, r.URL.Query(), q.Body)
 }
 
@@ -235,13 +247,17 @@ type rereadBody struct {
 // dispatch runs the handler of an admitted request.
 func (d *API) dispatch(w http.ResponseWriter, r *http.Request, route *operation.Route) {
 	serve := route.Serve
-	if route.Run != nil {
+	if route.Run != nil && serve == nil {
 		serve = func(w http.ResponseWriter, r *http.Request) { d.Serve(w, r, route.Handler) }
 	}
 	if h, ok := d.programHandlers.Load(route.Pattern); ok {
 		serve = h.(http.HandlerFunc)
 	}
 	switch {
+	case route == &unknownRoute && r.Method != http.MethodGet && path.Clean(r.URL.Path) != r.URL.Path:
+		// A program would follow the router's redirect, so the DELETE of a snapshot ".." would remove its volume.
+		operation.Refuse(w, fmt.Errorf("%w: the path %q has a name that is empty, or only dots", server.ErrBadRequest, r.URL.Path))
+		return
 	case route == &unknownRoute:
 		d.router.ServeHTTP(w, r) // answers "not found" or "method not allowed", or redirects to the clean path
 		return
@@ -267,9 +283,6 @@ func (d *API) Handle(pattern string, h http.HandlerFunc) {
 	panic(fmt.Sprintf("blockrepl: bug: the table of routes has no row %q for the program to serve", pattern))
 }
 
-// failureMax bounds the bytes of a failure that an outcomeWriter keeps.
-const failureMax = 64 << 10
-
 // outcomeWriter passes an answer on, and keeps its status and the body of a failure.
 type outcomeWriter struct {
 	http.ResponseWriter
@@ -285,7 +298,7 @@ func (w *outcomeWriter) WriteHeader(status int) {
 func (w *outcomeWriter) Write(p []byte) (int, error) {
 	w.status = cmp.Or(w.status, http.StatusOK)
 	if w.status >= http.StatusBadRequest {
-		w.failure = append(w.failure, p[:min(len(p), failureMax-len(w.failure))]...)
+		w.failure = append(w.failure, p...)
 	}
 	return w.ResponseWriter.Write(p)
 }

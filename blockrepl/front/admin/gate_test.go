@@ -41,10 +41,10 @@ func TestEachServerSeesTheRouteTheSenderAndTheOutcomeOfARequest(t *testing.T) {
 			{&wall, "GET /v1/servers/b/volumes/vol0/journal/info", "", []string{
 				"b: viewer wall at a, see [{0 vol0 }]: 200 failed=false denied=false by=",
 				"a: viewer wall at a, see [{0 vol0 }]: 200 failed=false denied=false by=b"}},
-			{&eve, "POST /v1/servers/b/volumes/none/rename", `{"to":"new"}`, []string{
-				"b: admin eve at a, rename [{0 none } {1 new }]: 404 failed=true denied=false by=",
-				"a: admin eve at a, rename [{0 none } {1 new }]: 404 failed=true denied=false by=b"}},
-			{&wall, "POST /v1/servers/b/volumes/vol0/remove", "{}", []string{"a: viewer wall at a, remove [{3 vol0 }]: 403 failed=true denied=true by="}},
+			{&eve, "POST /v1/servers/b/volumes/none/restore", "{}", []string{
+				"b: admin eve at a, restore [{2 none }]: 404 failed=true denied=false by=",
+				"a: admin eve at a, restore [{2 none }]: 404 failed=true denied=false by=b"}},
+			{&wall, "DELETE /v1/servers/b/volumes/vol0", "", []string{"a: viewer wall at a, remove [{3 vol0 }]: 403 failed=true denied=true by="}},
 			{&tom, "GET /v1/volumes/vol0/bookmarks", "", []string{"a: operator tom at a, see [{0 vol0 }]: 404 failed=true denied=true by="}},
 			{&tom, "GET /v1/moves", "", []string{"a: operator tom at a, see []: 403 failed=true denied=true by="}},
 			{nil, "GET /v1/status", "", []string{"a: a stranger at a, see []: 403 failed=true denied=true by="}},

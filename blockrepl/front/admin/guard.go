@@ -53,14 +53,16 @@ func Refuse(w http.ResponseWriter, text, next string) {
 	operation.AnswerError(w, http.StatusForbidden, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
 }
 
-// Fail answers a program's route whose work has ended with err. The released status and code are those of Refuse, so
-// the cause tells if something may have changed.
+// Fail answers a program's route whose work has ended with err. Only a refusal has the status and the code of Refuse.
 func Fail(w http.ResponseWriter, err error, next string) {
-	e := client.CommandError{Text: err.Error(), Next: next, Code: client.CodeRefused}
-	if !client.IsRefusal(err) || client.CauseOf(err) == client.CauseUnclassified {
-		e.Cause = client.CauseUnclassified
+	status, e := http.StatusForbidden, client.CommandError{Text: err.Error(), Next: next, Code: client.OutcomeOf(err).Code()}
+	if client.CauseOf(err) == client.CauseUnclassified {
+		e.Code = client.OutcomeUnknown.Code()
 	}
-	operation.AnswerError(w, http.StatusForbidden, e)
+	if e.Code != client.CodeRefused {
+		status = http.StatusInternalServerError
+	}
+	operation.AnswerError(w, status, e)
 }
 
 // NewMetricsServer returns an HTTP server for the routes that are marked as Monitoring. Every sender is an anonymous

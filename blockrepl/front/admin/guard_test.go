@@ -20,11 +20,11 @@ func TestAdminAPIRefusesBrowserRequests(t *testing.T) {
 		{"status by address", "GET", "127.0.0.1:10811", "/v1/status", [2]string{}, 204},
 		{"status by IPv6", "GET", "[::1]:10811", "/v1/status", [2]string{}, 204},
 		{"status by localhost", "GET", "localhost:10811", "/v1/status", [2]string{}, 204},
-		{"command", "POST", "blockrepl", "/v1/volumes/v/promote", [2]string{"Content-Type", "application/json"}, 204},
+		{"command", "POST", "blockrepl", "/v1/volumes/v/promotions", [2]string{"Content-Type", "application/json"}, 204},
 		{"health", "GET", "127.0.0.1", "/healthz", [2]string{}, 204},
 		{"a name that a foreign server resolves", "GET", "rebind.example:10811", "/v1/status", [2]string{}, 403},
-		{"a page's form", "POST", "127.0.0.1:10811", "/v1/volumes/v/promote", [2]string{"Content-Type", "text/plain"}, 415},
-		{"a page's script", "POST", "127.0.0.1:10811", "/v1/volumes/v/promote", [2]string{"Origin", "https://evil.example"}, 403},
+		{"a page's form", "POST", "127.0.0.1:10811", "/v1/volumes/v/promotions", [2]string{"Content-Type", "text/plain"}, 415},
+		{"a page's script", "POST", "127.0.0.1:10811", "/v1/volumes/v/promotions", [2]string{"Origin", "https://evil.example"}, 403},
 	}
 	for _, tt := range tests {
 		r := httptest.NewRequest(tt.method, tt.path, nil)
@@ -45,7 +45,7 @@ func TestMetricsListenerIsReadOnly(t *testing.T) {
 	door := NewMetricsServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		seen = append(seen, r.Method+" "+r.URL.Path)
 	})).Handler
-	for _, request := range []string{"GET /metrics", "GET /v1/status", "GET /healthz", "POST /v1/status", "POST /v1/volumes/v/promote",
+	for _, request := range []string{"GET /metrics", "GET /v1/status", "GET /healthz", "POST /v1/status", "POST /v1/volumes/v/promotions",
 		"GET /v1/volumes/v/journal", "GET /v1/audit", "GET /v1/servers/a/audit", "GET /debug/pprof/", "DELETE /metrics", "POST /", "POST /web/news"} {
 		method, path, _ := strings.Cut(request, " ")
 		door.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, path, nil))

@@ -2,12 +2,12 @@ package admin
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"io"
 	"net/http"
 	"reflect"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
@@ -50,7 +50,9 @@ func (d *API) Serve(w http.ResponseWriter, r *http.Request, h operation.Handler)
 		d.forwardTo(w, r, result, body)
 	case operation.None: // there is no body, or the handler has written it
 	default:
-		in.Failure = cmp.Or(in.Failure, operation.FailureIn(result, requestOf(r).DryRun))
+		if to := requestOf(r).passedTo.Load(); to != nil {
+			w.Header().Set(client.ServerHeader, to.String())
+		}
 		requestOf(r).finishCommand()
 		operation.Answer(w, result)
 	}

@@ -49,7 +49,10 @@ func (d *API) Invoke(ctx context.Context, op operation.Signature, at operation.A
 		return f
 	}
 	q.finishCommand()
-	q.Outcome.Failure = cmp.Or(q.input.Failure, operation.FailureIn(reflect.ValueOf(report).Elem().Interface(), q.DryRun))
+	q.Outcome.Failure = q.input.Failure
+	if to := q.passedTo.Load(); caller != nil && q.isCommand && to != nil {
+		caller.passedTo.Store(to)
+	}
 	return nil
 }
 
@@ -69,6 +72,7 @@ func (d *API) describeCall(ctx context.Context, route *operation.Route, at opera
 	q.Identity, _ = access.From(ctx)
 	q.Identity.At = cmp.Or(q.Identity.At, d.server.ID().String())
 	in := q.input
+	in.Step = at.Step
 	maps.Copy(in.Path, at.Path)
 	maps.Copy(in.Query, at.Query)
 	if !at.ID.IsZero() {
@@ -83,6 +87,8 @@ func (d *API) describeCall(ctx context.Context, route *operation.Route, at opera
 		q.DryRun = operation.IsDryRun(request)
 		in.Body = request
 	}
+	q.DryRun = q.DryRun || in.Has(operation.DryRun)
+	in.DryRun = q.DryRun
 	q.Needs = route.NeedsOf(at.Volume, in.Query, q.Body)
 	return q
 }
@@ -124,7 +130,7 @@ func (d *API) runCall(ctx context.Context, q *Request, on record.ServerID) (any,
 	return q.Route.Run(ctx, q.input)
 }
 
-// forwardCall sends a call to another server as a request to the operation's route, which older servers know too.
+// forwardCall sends a call to another server as a request to the operation's route.
 func (d *API) forwardCall(ctx context.Context, q *Request, f operation.Forward, report any) (err error) {
 	var body []byte
 	if q.Body != nil {
@@ -140,5 +146,9 @@ func (d *API) forwardCall(ctx context.Context, q *Request, f operation.Forward, 
 	if e, ok := errors.AsType[*client.CommandError](err); ok && status >= http.StatusBadRequest {
 		return &operation.Failure{Status: status, Body: *e}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	q.passedTo.Store(&f.To)
+	return operation.FailureIn(reflect.ValueOf(report).Elem().Interface(), q.DryRun)
 }

@@ -2,12 +2,10 @@ package admin_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -21,7 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-var snapshotOp = operation.RefTo[client.BookmarkRequest, client.BookmarkReport]("snapshot create")
+var snapshotOp = operation.RefTo[client.SnapshotResource, client.SnapshotResource]("snapshot create")
 
 // withFeature starts two servers, and gives the first an API with one more feature.
 func withFeature(c *servertest.Cluster, plug operation.Plug) (api servertest.API, host *operation.Host) {
@@ -34,16 +32,14 @@ func withFeature(c *servertest.Cluster, plug operation.Plug) (api servertest.API
 	return api, host
 }
 
-// noteRoutes declares a resource that takes a snapshot, and the route that it replaces.
+// noteRoutes declares a resource that takes a snapshot.
 func noteRoutes() []operation.Route {
 	const pattern = "PUT /v1/volumes/{name}/notes/{snapshot}"
 	return []operation.Route{{
 		Name: "note create", Pattern: pattern, Action: access.Snapshot, Changes: true, Adapter: true,
-		Handler: operation.Resource(func(ctx context.Context, in *operation.Input, _ operation.None) (client.BookmarkReport, error) {
-			return operation.Call(ctx, in.Host, snapshotOp, in.At(), client.BookmarkRequest{Name: in.Path["snapshot"]})
+		Handler: operation.Resource(func(ctx context.Context, in *operation.Input, _ operation.None) (client.SnapshotResource, error) {
+			return operation.Call(ctx, in.Host, snapshotOp, in.At(), client.SnapshotResource{})
 		}),
-	}, {
-		Pattern: "POST /v1/note", Action: access.Snapshot, ReplacedBy: pattern,
 	}}
 }
 
@@ -52,7 +48,7 @@ func TestCallsAndResourcesPassTheRightsGuardsAndAuditOfARoute(t *testing.T) {
 		objections := map[string]error{"held": fault.Kind{Cause: client.CauseHeld}.New("no"), "odd": errors.New("odd")}
 		api, host := withFeature(c, operation.Plug{Routes: noteRoutes, Guards: map[string]operation.Guard{
 			"snapshot create": func(_ context.Context, _ *volume.Volume, in *operation.Input) error {
-				return objections[in.Body.(*client.BookmarkRequest).Name]
+				return objections[in.Path["snapshot"]]
 			},
 		}})
 		root := servertest.AsRoot(t.Context())
@@ -69,7 +65,8 @@ func TestCallsAndResourcesPassTheRightsGuardsAndAuditOfARoute(t *testing.T) {
 			{root, "far", operation.At{Volume: "none", Server: c.Servers[1].ID()}, client.CauseNotFound},
 			{viewer, "denied", operation.At{Volume: "vol0"}, client.CauseForbidden},
 		} {
-			_, err := operation.Call(tt.ctx, host, snapshotOp, tt.at, client.BookmarkRequest{Name: tt.name})
+			tt.at.Path = map[string]string{"snapshot": tt.name}
+			_, err := operation.Call(tt.ctx, host, snapshotOp, tt.at, client.SnapshotResource{})
 			if got := client.CauseOf(err); got != tt.want || (err == nil) != (tt.want == "") {
 				t.Errorf("call %s: got %v with cause %q, want %q", tt.name, err, got, tt.want)
 			}
@@ -94,14 +91,4 @@ func TestCallsAndResourcesPassTheRightsGuardsAndAuditOfARoute(t *testing.T) {
 			t.Errorf("the trail has %q, want %q", got, want)
 		}
 	})
-}
-
-func TestOpenAPIMarksAReplacedRoute(t *testing.T) {
-	for _, rt := range noteRoutes() {
-		document, err := admin.OpenAPI("test", []operation.Route{rt})
-		text, _ := json.Marshal(document)
-		if got := strings.Contains(string(text), `"deprecated":true`); err != nil || got != (rt.ReplacedBy != "") {
-			t.Errorf("%s: deprecated is %t, %v", rt.Pattern, got, err)
-		}
-	}
 }

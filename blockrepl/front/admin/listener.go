@@ -46,6 +46,9 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
+// NetConn returns the connection that c wraps.
+func (c *boundedConn) NetConn() net.Conn { return c.Conn }
+
 // Close implements net.Conn.
 func (c *boundedConn) Close() error {
 	c.of.mu.Lock()

@@ -1,21 +1,11 @@
 package admin
 
 import (
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
-	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
-// Comes from: the cordons in the directory. Does: describes them. Goes to: the status and the metrics.
-
-// explainMaintenance rewrites the reason and the advice for a server that is down during its announced maintenance.
-func explainMaintenance(s *client.ServerStatus) {
-	amendAbsence(s, func(f *client.Finding) {
-		f.Text = "the server is away for its maintenance: " + f.Text
-		f.Next = finding.Advise("start the server when the work is done, then: %v", finding.Run("server uncordon", s.Server))
-	})
-}
+// Comes from: the cordons in the directory. Does: describes them. Goes to: the metrics.
 
 func (d *API) exportCordons(out exporter) {
 	now := d.server.Wall()

@@ -91,7 +91,7 @@ func (d *API) exportServer(e exporter, st *client.Status) {
 }
 
 func (d *API) exportVolumes(e exporter, st *client.Status) {
-	unreachable := d.outOfReach()
+	unreachable := d.OutOfReach()
 	for i := range st.Volumes {
 		v := &st.Volumes[i]
 		// Report the name as unreachable, because the local volume merely shares it with the unreachable volume, as a
@@ -123,20 +123,20 @@ func (e exporter) traffic(read, written, resynced, reflinked uint64) {
 	e.Counter("volume_cloned_bytes_total", float64(reflinked), "Bytes that the image took from the journal by sharing blocks (reflink), without writing them again.")
 }
 
-var volumeStates = []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing,
-	client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed, client.StateUnreachable}
-
 func (e exporter) state(s client.VolumeState, is bool) {
 	e.with("state", string(s)).Gauge("volume_state", operation.OneIf(is), "1 for the state that the volume is in on this server.")
 }
 
 func (e exporter) volume(v *client.VolumeStatus) {
-	for _, s := range volumeStates {
+	for _, s := range client.VolumeStates {
 		e.state(s, v.State == s)
 	}
 	e.with("label", v.Label).Gauge("volume_info", 1, "1, with the volume's label, which may be empty.")
 	e.Gauge("volume_master", operation.OneIf(v.Role == "master"), "1 where this server is the volume's master.")
 	e.Gauge("volume_size_bytes", float64(v.SizeBytes), "The volume's size.")
+	if v.Disk != nil && v.State != client.StateFailed {
+		e.Gauge("volume_used_bytes", float64(v.Disk.UsedBytes), "The disk space of this server's copy, without its snapshots and its journal. A volume with the option image has none.")
+	}
 	for what, n := range map[string]uint64{"last": v.Last, "durable": v.Durable, "committed": v.Committed,
 		"applied": v.Applied, "checkpoint": v.Checkpoint, "first_kept": v.FirstKept} {
 		e.with("what", what).Gauge("volume_number", float64(n), "Record numbers of the volume on this server, by the label what: last, durable, committed, applied, checkpoint, first_kept.")
@@ -176,7 +176,7 @@ func (e exporter) snapshots(v *client.VolumeStatus) {
 	for to, seconds := range reach {
 		e.with("to", to).Gauge("volume_history_seconds", seconds, "How far back the volume can be rolled, by the label to: wanted (as configured), bookmarks (to an automatic snapshot), any (to any moment).")
 	}
-	lacked := cmp.Or(v.Bookmarks, &client.BookmarkStatus{})
+	lacked := cmp.Or(v.Snapshots, &client.SnapshotStatus{})
 	e.Gauge("volume_bookmarks_missing", float64(lacked.Missing), "Named snapshots whose content is missing or damaged on this server.")
 	e.Gauge("volume_bookmarks_lost", float64(len(lacked.Lost)), "Named snapshots whose content no copy has.")
 }

@@ -21,6 +21,7 @@ var briefSeries = map[string]func([]*dto.Metric) []*dto.Metric{
 	"blockrepl_volume_info":                     largest,
 	"blockrepl_volume_master":                   largest,
 	"blockrepl_volume_size_bytes":               largest,
+	"blockrepl_volume_used_bytes":               largest,
 	"blockrepl_volume_number":                   chiefNumbers,
 	"blockrepl_volume_in_sync_servers":          largest,
 	"blockrepl_volume_member_servers":           largest,

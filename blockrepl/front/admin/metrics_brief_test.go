@@ -48,7 +48,7 @@ func TestBriefMetricsServeTheAlertsAndTheDashboard(t *testing.T) {
 	full := registryOf(func(e exporter) {
 		v := &client.VolumeStatus{Name: "v", State: client.StateDegraded, Role: "master", Counters: map[string]uint64{"a": 1, "b": 2},
 			Resync: &client.ResyncStatus{}, Verify: &client.VerifyFinding{DifferentBytes: 1}, Scrub: &client.ScrubStatus{LostBytes: 1, Rotting: true},
-			Bookmarks: &client.BookmarkStatus{Missing: 1, Lost: []string{"monday"}},
+			Snapshots: &client.SnapshotStatus{Missing: 1, Lost: []string{"monday"}},
 			Peers:     []client.PeerStatus{{Server: "b"}, {Server: "c", LagRecords: 7}, {Server: "d", LagRecords: 3}, {Server: "e"}}}
 		e = e.with("volume", v.Name)
 		e.volume(v)

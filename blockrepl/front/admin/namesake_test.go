@@ -20,11 +20,11 @@ func TestCommandWithAUUIDReachesNoNamesake(t *testing.T) {
 		c.PutDay("db", "easter", "y")
 		bound := c.Operator(2)
 		bound.UUID = first.UUID
-		c.Must(bound.Rollback(t.Context(), "db", client.RollbackRequest{To: "x", Force: true}))
+		c.Must(bound.Rollback(t.Context(), "db", client.RollbackRequest{To: "x", IgnoreSpace: true, Disconnect: true}))
 		c.WantDay(0, "moved", "monday")
-		c.Must(bound.Remove(t.Context(), "db", client.RemoveRequest{Force: true}))
+		c.Must(bound.Remove(t.Context(), "db", client.RemoveRequest{Disconnect: true, NoMajority: true}))
 		for _, bound.UUID = range []string{first.UUID, "malformed"} {
-			if _, err := bound.Remove(t.Context(), "db", client.RemoveRequest{Force: true}); err == nil {
+			if _, err := bound.Remove(t.Context(), "db", client.RemoveRequest{Disconnect: true, NoMajority: true}); err == nil {
 				t.Errorf("uuid %s: a removal fell back to the name", bound.UUID)
 			}
 		}

@@ -20,6 +20,6 @@ func (d *API) offer(r *http.Request) (client.Offer, error) {
 	if err != nil {
 		return client.Offer{}, fmt.Errorf("%w: copies %.20q: want a small number", server.ErrBadRequest, q.Get("copies"))
 	}
-	st := d.pollNamed(r.Context(), client.StatusQuery{Volumes: []string{noVolume}, AllServers: true})
+	st := d.PollNamed(r.Context(), client.StatusQuery{Volumes: []string{noVolume}, AllServers: true})
 	return capacity.OfferOf(st.Servers, capacity.Wish{Copies: int(copies), Tags: q["tag"], Apart: q.Get("apart")}), nil
 }

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"cmp"
-	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
@@ -102,10 +101,6 @@ func operationOf(rt *operation.Route, types *apischema.Set) object {
 		"parameters":         parametersOf(rt),
 		"responses":          answers,
 	}
-	if rt.ReplacedBy != "" {
-		op["deprecated"] = true
-		op["description"] = fmt.Sprintf("%s Replaced by `%s`.", op["description"], rt.ReplacedBy)
-	}
 	switch {
 	case rt.RequestMedia != "":
 		op["requestBody"] = object{"required": true, "content": content(rt.RequestMedia, &jsonschema.Schema{Type: "string", Format: "binary"}),
@@ -116,8 +111,8 @@ func operationOf(rt *operation.Route, types *apischema.Set) object {
 	return op
 }
 
-// operationID derives the name of a generated function from a route: POST /v1/volumes/{name}/create becomes
-// postVolumesCreate, and GET /v1/projects/{project} becomes getProjectsByProject.
+// operationID derives the name of a generated function from a route: POST /v1/volumes/{name}/clones becomes
+// postVolumesClones, and GET /v1/projects/{project} becomes getProjectsByProject.
 func operationID(rt *operation.Route) string {
 	path := strings.TrimPrefix(rt.Path(), "/v1")
 	if strings.HasSuffix(path, "}") {
@@ -167,9 +162,6 @@ func successOf(rt *operation.Route, types *apischema.Set) object {
 	}
 	if rt.Answer != nil && rt.AnswerMedia != "" {
 		meaning += " The answer is a stream, and the schema describes each of its lines."
-	}
-	if rt.Answer == operation.TypeOf[client.PromoteReport]() {
-		meaning = "The server has judged the request. It has refused the request unless the field allowed is true."
 	}
 	bodies := content(cmp.Or(rt.AnswerMedia, mediaType), schema)
 	if rt.Answer == operation.TypeOf[client.JournalRecord]() { // the answer to raw=1

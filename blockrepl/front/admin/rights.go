@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
@@ -119,7 +120,7 @@ func deny(q *Request, method string) (any, error) {
 	case viewer:
 		e.Text = fmt.Sprintf("the certificate of %s is for viewing only", id.Name)
 	case refused.Volume.New && id.Has(refused.Action):
-		e.Next = "choose a name that matches a pattern in `blockrepl project list`"
+		e.Next = "choose a name that matches a pattern in `" + finding.Run("project list").Text + "`"
 	case id.Limited():
 		e.Next = operation.AskAnAdmin
 	}
@@ -141,5 +142,5 @@ func answerAbsent(route *operation.Route, n operation.Named) (any, error) {
 		text += fmt.Sprintf(" with the uuid %.40q", n.UUID)
 	}
 	return nil, &operation.Failure{Status: http.StatusNotFound,
-		Body: client.CommandError{Text: text, Next: "see `blockrepl volume list`", Code: client.CodeNotFound, Cause: client.CauseNotFound}}
+		Body: client.CommandError{Text: text, Next: "see `" + finding.Run("volume list").Text + "`", Code: client.CodeNotFound, Cause: client.CauseNotFound}}
 }

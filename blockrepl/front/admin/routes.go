@@ -29,6 +29,13 @@ func (d *API) table() []operation.Route {
 	for _, p := range d.host.Plugs {
 		plugged = append(plugged, p.Routes()...)
 	}
+	for i := range plugged {
+		rt := &plugged[i]
+		rt.Internal = rt.Internal || rt.Former
+		if rt.Changes && rt.Run != nil {
+			rt.Handler = rt.Strict()
+		}
+	}
 	return slices.Concat(
 		d.statusRoutes(),
 		d.passOnRoutes(),

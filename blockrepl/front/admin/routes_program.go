@@ -25,7 +25,7 @@ func programRoutes() []operation.Route {
 		Summary: "Close the connections to a volume that have asked to learn a new size by reconnecting.",
 		Query:   []operation.Parameter{{Name: "size_bytes", Type: operation.Number, Summary: "Spare the connections that have this size already."}},
 		Cases: []operation.Case{
-			operation.Unaudited(func(*client.ReconnectRequest) bool { return true }), // the last step of a resize, which has its own entry
+			operation.Unaudited(func(q *client.ReconnectRequest) bool { return !q.QEMU }), // the last step of a resize, which has its own entry
 		},
 		Handler: byProgram[client.ReconnectRequest, client.ReconnectReport](),
 		Needs:   operation.InBody(func(q *client.ReconnectRequest, n *operation.Needs) { n.Volume(operation.Living, q.Volume) }),

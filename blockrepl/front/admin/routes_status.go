@@ -32,13 +32,12 @@ func (d *API) statusRoutes() []operation.Route {
 			{Name: "volume", Type: operation.Text, Summary: "Without cluster: only this volume."},
 			{Name: "space", Type: operation.Flag, Summary: "With volume: add the space that it uses."},
 		},
-		Handler: operation.Raw[operation.None, client.Status](d.status).Or(operation.TypeOf[client.ClusterStatus]()),
+		Handler: operation.Raw[operation.None, client.Status](d.serveStatus).Or(operation.TypeOf[client.ClusterStatus]()),
 	}, {
 		Pattern: "GET /v1/report", Action: access.See, Internal: true,
 		Summary: "Show this server's part of the cluster's status.",
 		Handler: get(func(r *http.Request) (overview.Report, error) {
-			_, report := d.report(r.Context(), &reportQuery{})
-			return report, nil
+			return d.Report(r.Context()), nil
 		}),
 	}, {
 		Pattern: "GET " + client.OfferPath, Action: access.See, Filtered: true, Internal: true,

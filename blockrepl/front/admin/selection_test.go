@@ -156,8 +156,6 @@ func TestPagesListEachVolumeOnce(t *testing.T) {
 		walk("with renames", func(n int) {
 			c.Must(admin.Rename(ctx, fmt.Sprint("v", 8-n), client.RenameRequest{To: fmt.Sprint("a", n)}))
 		})
-		c.Hide(1, "selected-volumes")
-		walk("beside a server of 0.4.0", func(int) {})
 
 		c.Servers[2].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
 			if strings.HasSuffix(call.Path, "volumes") {
@@ -180,19 +178,6 @@ func TestPagesListEachVolumeOnce(t *testing.T) {
 	})
 }
 
-func TestStatusOfOneVolumeBesideAServerThatReportsAll(t *testing.T) {
-	inFleet(t, 2, func(t *testing.T, c *servertest.Cluster) {
-		create(c, "db", "b")
-		create(c, "web", "b")
-		time.Sleep(time.Second)
-		c.Hide(1, "selected-report")
-		st, _ := servertest.Ask[client.ClusterStatus](t, c.Servers[0], "GET", "/v1/status?cluster&only=db", "")
-		if len(st.ClusterVolumes) != 1 || st.ClusterVolumes[0].State != client.StateHealthy {
-			t.Errorf("got %+v", st.ClusterVolumes)
-		}
-	})
-}
-
 // allocations returns the least number of allocations of several calls, so that no periodic job counts.
 func allocations(do func()) uint64 {
 	var counts []uint64
@@ -201,8 +186,7 @@ func allocations(do func()) uint64 {
 		synctest.Wait()
 		runtime.ReadMemStats(&before)
 		do()
-		time.Sleep(30 * time.Millisecond) // for the work that follows the answer
-		synctest.Wait()
+		synctest.Sleep(30 * time.Millisecond) // for the work that follows the answer
 		runtime.ReadMemStats(&after)
 		counts = append(counts, after.Mallocs-before.Mallocs)
 	}

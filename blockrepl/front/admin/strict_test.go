@@ -27,7 +27,7 @@ func TestNoRouteDropsInput(t *testing.T) {
 			}
 		}
 		for _, rt := range admin.Routes(plugs.All()...) {
-			if !strings.Contains(rt.Pattern, " /v1/") {
+			if !strings.Contains(rt.Pattern, " /v1/") || rt.Former {
 				continue
 			}
 			path := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(rt.Path(), "vol0")
@@ -45,7 +45,7 @@ func TestNoRouteDropsInput(t *testing.T) {
 				}
 			}
 		}
-		for _, path := range []string{"/v1/volumes/vol0/remove", "/v1/servers/b/volumes/vol0/remove"} {
+		for _, path := range []string{"/v1/volumes/vol0/rollbacks", "/v1/servers/b/volumes/vol0/rollbacks"} {
 			refused(call{"POST", path + "?dry_run=true", "{}"}, "field of the JSON body")
 			refused(call{"POST", path, `{}{"dry_run":true}`}, "continues after")
 			refused(call{"POST", path, `{"dry_run":true,"Dry_Run":false}`}, "given twice")

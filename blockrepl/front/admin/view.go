@@ -6,9 +6,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/report/status"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 )
@@ -33,7 +32,7 @@ func (d *API) viewOf(ctx context.Context) view {
 	return view{scope, d.server.Directory().Metadata()}
 }
 
-func (w view) has(name, uuid string) bool { return w.HasVolume(name, parseUUID(uuid)) }
+func (w view) has(name, uuid string) bool { return w.HasVolume(name, status.ParseUUID(uuid)) }
 
 // where returns the elements of list that keep selects. The result is nil only if list is nil.
 func where[T any](list []T, keep func(T) bool) []T {
@@ -51,7 +50,7 @@ func (w view) keys(keys []string) []string {
 	}
 	keys = slices.Clone(keys)
 	for i, key := range keys {
-		if slices.ContainsFunc(entriesOf(w.metadata, key), func(v directory.Volume) bool { return !w.HasVolume(v.Name, v.ID) }) {
+		if slices.ContainsFunc(status.EntriesOf(w.metadata, key), func(v directory.Volume) bool { return !w.HasVolume(v.Name, v.ID) }) {
 			keys[i] = noVolume
 		}
 	}
@@ -134,20 +133,6 @@ func (w view) server(s *client.ServerStatus, volumes []client.ClusterVolume) cli
 	return own
 }
 
-// forgetOtherVolumes removes the facts from which the reasons and the advice of a volume could name another volume. Each
-// server calls it for its own copies, because the sender's identity travels with a poll.
-func forgetOtherVolumes(st *client.VolumeStatus, here *volume.Local) {
-	here.Kept = ""
-	operation.ForgetHolders(st.Archive)
-	if len(here.Missing) > 0 {
-		here.Missing = []volume.Missing{{Why: "files that the server needs were deleted or moved", Next: finding.Manual(operation.AskAnAdmin)}}
-	}
-	if st.Move != nil && st.Move.Next != "" {
-		st.Move.Next = operation.AskAnAdmin
-		st.Move.Advice = new(finding.Manual(operation.AskAnAdmin))
-	}
-}
-
 // metrics returns a Gatherer for the series of the sender's volumes and projects. uuids returns the uuids of this
 // server's volumes, by name.
 func (w view) metrics(all prometheus.Gatherer, uuids func() map[string]string) prometheus.Gatherer {
@@ -176,14 +161,4 @@ func (w view) metrics(all prometheus.Gatherer, uuids func() map[string]string) p
 		}
 		return own, err
 	})
-}
-
-// VisibleStatus implements operation.Front.
-func (d *API) VisibleStatus(ctx context.Context, q client.StatusQuery) client.ClusterStatus {
-	if len(q.Volumes) == 0 {
-		return withDoors{d}.PollStatus(ctx, q.Detail)
-	}
-	view := d.viewOf(ctx)
-	q.Volumes = view.keys(q.Volumes)
-	return view.cluster(d.pollNamed(ctx, q))
 }

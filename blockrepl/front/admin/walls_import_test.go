@@ -11,7 +11,7 @@ import (
 func TestOperatorImportsOnlyWithinTheProject(t *testing.T) {
 	withTeams(t, func(t *testing.T, w *teams) {
 		a := w.Operator(1)
-		begin := volumeops.BeginImport.Via(a, nil)
+		begin := volumeops.BeginImport.Via(a)
 		q := client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}
 		made, err := begin(w.shop, "shop-vm", q)
 		w.Must(made, err)
@@ -20,10 +20,10 @@ func TestOperatorImportsOnlyWithinTheProject(t *testing.T) {
 		q.IgnoreSpace = true
 		w.WantCause(client.CauseForbidden)(begin(w.shop, "shop-big", q))
 
-		finish := volumeops.FinishImport.Via(a.ByID(made.UUID), nil)
-		var options volumeops.FinishImportRequest
+		finish := volumeops.FinishImport.Via(a.ByID(made.UUID))
+		options := volumeops.FinishImportRequest{Receipt: client.ImportReceipt(made.UUID)}
 		w.WantCause(client.CauseNotFound)(finish(w.blog, "blog-vm.partial", options))
-		w.WantCause(client.CauseInvalid)(volumeops.FinishImport.Via(a, nil)(w.shop, made.Volume, options))
+		w.WantCause(client.CauseInvalid)(volumeops.FinishImport.Via(a)(w.shop, made.Volume, options))
 		w.WantCause(client.CauseForbidden)(finish(w.shop, made.Volume, volumeops.FinishImportRequest{NoMajority: true}))
 		w.Must(finish(w.shop, made.Volume, options))
 	})

@@ -17,7 +17,7 @@ import (
 func TestOperatorClonesOnlyAPublishedSnapshot(t *testing.T) {
 	withTeams(t, func(t *testing.T, w *teams) {
 		root, b, hidden := t.Context(), w.Operator(1), w.refusedFor(client.CauseNotFound)
-		publish := team.Publish.Via(b, nil)
+		publish := team.Publish.Via(b)
 		clone := func(ctx context.Context, at, to string) (client.CloneReport, error) {
 			return b.Clone(ctx, "debian", client.CloneRequest{At: at, To: to}, nil)
 		}
@@ -26,18 +26,18 @@ func TestOperatorClonesOnlyAPublishedSnapshot(t *testing.T) {
 		hidden(clone(w.shop, "snap", "shop-vm"))
 		w.Must(publish(root, "debian", team.PublishRequest{Snapshot: "snap", Projects: []string{"shop"}}))
 		for ctx, want := range map[context.Context]int{root: 1, w.shop: 1, w.blog: 0} {
-			if list, err := team.ListTemplates.Via(b, nil)(ctx, "", operation.None{}); err != nil || len(list.Templates) != want {
+			if list, err := team.ListTemplates.Via(b)(ctx, "", operation.None{}); err != nil || len(list.Templates) != want {
 				t.Errorf("got %+v, %v; want %d templates", list, err, want)
 			}
 		}
 		hidden(clone(w.blog, "snap", "blog-vm"))
 		hidden(clone(w.shop, "later", "shop-vm"))
-		hidden(b.Bookmarks(w.shop, "debian"))
+		hidden(b.Snapshots(w.shop, "debian"))
 		w.refusedFor(client.CauseForbidden)(clone(w.shop, "snap", "blog-vm"))
 		w.Must(clone(w.shop, "snap", "shop-vm"))
 		w.WantDay(0, "shop-vm", "monday")
-		release := client.BookmarkRequest{Name: "snap", Existing: true}
-		w.refusedFor(client.CauseHeld)(b.Bookmark(root, "debian", release))
+		release := client.SnapshotRequest{Name: "snap", Existing: true}
+		w.refusedFor(client.CauseHeld)(b.Snapshot(root, "debian", release))
 
 		w.Must(publish(root, "debian", team.PublishRequest{Snapshot: "snap"}))
 		var job client.VolumeJob
@@ -51,8 +51,8 @@ func TestOperatorClonesOnlyAPublishedSnapshot(t *testing.T) {
 			}
 		}
 
-		w.Must(team.Unpublish.Via(b, nil)(root, "debian", team.UnpublishRequest{Snapshot: "snap"}))
+		w.Must(team.Unpublish.Via(b)(root, "debian", team.UnpublishRequest{Snapshot: "snap"}))
 		hidden(clone(w.shop, "snap", "shop-two"))
-		w.Must(b.Bookmark(root, "debian", release))
+		w.Must(b.Snapshot(root, "debian", release))
 	})
 }

@@ -139,7 +139,7 @@ func (w *teams) populate() {
 		"blog-private-gone": w.blog, "blog-private-old": w.blog, "blog-private-back": w.blog, "lent-private": w.blog} {
 		w.Must(a.Remove(ctx, name, client.RemoveRequest{}))
 		if strings.HasSuffix(name, "-old") {
-			w.Must(a.Remove(ctx, aside(name), client.RemoveRequest{}))
+			w.Must(a.Remove(ctx, aside(name), client.RemoveRequest{AcceptLoss: true}))
 		}
 	}
 	// The clients keep the old names in use.
@@ -190,7 +190,7 @@ func bodyFor(rt *operation.Route, s subject) string {
 	values := map[string]any{"Volume": key, "Volumes": []string{s.name}, "Source": s.name, "Name": "other", "IDs": []string{s.job},
 		"SizeBytes": int64(2 << 20), "Client": "client", "Content": client.InitZero, "DryRun": s.needsDryRun()}
 	switch reflect.Zero(rt.Request).Interface().(type) {
-	case client.CloneRequest, client.RenameRequest:
+	case client.CloneRequest:
 		values["At"] = "snap"
 		values["To"] = "shop-new"
 	case client.VolumeResource, client.SnapshotResource:
@@ -292,12 +292,20 @@ func (w *teams) apis() []*admin.API {
 // foreignState describes the volumes that project shop must not change.
 func (w *teams) foreignState() string {
 	list, err := w.Operator(0).Volumes(w.blog)
+	for i := range list.Volumes {
+		list.Volumes[i].UsedBytes = nil // Sprint would print its address
+	}
 	state := fmt.Sprint(list.Volumes, len(list.Removed), err)
 	for _, v := range list.Volumes {
-		snapshots, err := w.Operator(0).Bookmarks(w.blog, v.Name)
-		state += fmt.Sprint(len(snapshots.Bookmarks), err)
+		snapshots, err := w.Operator(0).Snapshots(w.blog, v.Name)
+		state += fmt.Sprint(len(snapshots.Snapshots), err)
 	}
 	return state
+}
+
+// clientRoutes returns the routes that a client can send.
+func clientRoutes() []operation.Route {
+	return slices.DeleteFunc(admin.Routes(plugs.All()...), func(rt operation.Route) bool { return rt.Former })
 }
 
 // TestWalls defends promise 16. It calls every row of the table of routes, so a new route cannot escape it.
@@ -306,7 +314,7 @@ func TestWalls(t *testing.T) {
 		w.populate()
 		before := w.foreignState()
 		requests := 0
-		for _, rt := range admin.Routes(plugs.All()...) {
+		for _, rt := range clientRoutes() {
 			done := map[call]bool{}
 			for _, s := range w.subjects {
 				twins := callsOf(&rt, s.twin())
@@ -415,7 +423,7 @@ func (w *teams) checkUnlimitedRoles(t *testing.T) {
 			return true
 		}}, plugs.All()...))
 	}
-	for _, rt := range admin.Routes(plugs.All()...) {
+	for _, rt := range clientRoutes() {
 		for _, s := range w.subjects {
 			c := callsOf(&rt, s)[0]
 			for _, role := range []access.Role{access.Admin, access.Viewer, ""} {

@@ -134,13 +134,16 @@ func (a *attachment) check() (err error) {
 
 // exportName returns the export name to request on a new connection. It lacks the options, such as the token, that
 // client.Tenure adds.
-func (a *attachment) exportName(server client.Addr) client.ExportName {
+func (a *attachment) exportName() client.ExportName {
 	if a.Backup {
 		return client.ExportName{Volume: a.Volume, Client: a.Client, Backup: true, At: a.moment(), AsOf: a.AsOf}
 	}
-	id := cmp.Or(a.ID, a.known.ID(server, a.Servers))
+	id := a.volumeID()
 	if a.At != "" {
 		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At, ID: id}
 	}
 	return client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: a.ReadOnly, ID: id}
 }
+
+// volumeID returns the UUID of the device's volume, or "" if that is not known yet.
+func (a *attachment) volumeID() string { return cmp.Or(a.ID, a.known.ID()) }

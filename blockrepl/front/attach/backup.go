@@ -52,7 +52,7 @@ func (a *attachment) openBackup(ctx context.Context, server client.Addr) (info n
 	opening, cancel := context.WithTimeout(ctx, backupOpenWait)
 	defer cancel()
 	err = greetNBD(opening, server, func(_ net.Conn, h *nbdclient.Handshake) (err error) {
-		info, err = h.Info(a.exportName(server).String())
+		info, err = h.Info(a.exportName().String())
 		return err
 	})
 	if err != nil || a.pin != "" {

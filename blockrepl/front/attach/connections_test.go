@@ -47,16 +47,16 @@ func (k *fakeKernel) reap() {
 	k.announce()
 }
 
-// awaitAllAt waits until every connection leads to r.
-func (k *fakeKernel) awaitAllAt(r *testServer) {
+// awaitAllAt waits until every connection leads to server.
+func (k *fakeKernel) awaitAllAt(server client.Addr) {
 	k.t.Helper()
-	k.await("all connections lead to "+string(r.addr), func() bool {
+	k.await("all connections lead to "+string(server), func() bool {
 		return len(k.slots) == 4 && !slices.ContainsFunc(k.slots, func(f *os.File) bool {
 			if f == nil || hungUp(f) {
 				return true
 			}
 			peer, err := unix.Getpeername(int(f.Fd()))
-			return err != nil || peer.(*unix.SockaddrUnix).Name != r.addr.Target()
+			return err != nil || peer.(*unix.SockaddrUnix).Name != server.Target()
 		})
 	})
 	if err := k.write(0); err != nil {
@@ -65,17 +65,17 @@ func (k *fakeKernel) awaitAllAt(r *testServer) {
 }
 
 func TestAllConnectionsMoveWhenOneDies(t *testing.T) {
-	a, b := startServer(t), startServer(t)
+	a, b := twoServers(t)
 	k := newFakeKernel(t)
 	p := k.attachAs(func(at *attachment) { at.Connections, at.Timeout = 4, time.Hour }, false, a.addr, b.addr)
 	p.awaitLine("is vol0 at " + string(a.addr) + " over 4 connections")
-	k.awaitAllAt(a)
+	k.awaitAllAt(a.addr)
 	k.others(func() { k.dropSlot(2) })
 	k.announce()
 	p.awaitLine("continues at " + string(b.addr))
 	k.announce() // a late report, which must not start another move
 	k.reap()
-	k.awaitAllAt(b)
+	k.awaitAllAt(b.addr)
 	k.others(func() {
 		if k.sockets != 8 || k.timeout != time.Hour {
 			t.Errorf("the kernel took %d sockets and a timeout of %v, want 8 and 1h", k.sockets, k.timeout)
@@ -86,7 +86,7 @@ func TestAllConnectionsMoveWhenOneDies(t *testing.T) {
 // The kernel's timer closes the connection of a slow request, and resends the request on a sibling.
 func TestResentWriteWaitsForANewTokenAtTheSameServer(t *testing.T) {
 	t.Parallel()
-	a, b := startServer(t), startServer(t)
+	a, b := twoServers(t)
 	k := newFakeKernel(t)
 	p := k.attachAs(fourConnections, false, a.addr, b.addr)
 	p.awaitLine("is vol0 at " + string(a.addr))
@@ -106,7 +106,7 @@ func TestResentWriteWaitsForANewTokenAtTheSameServer(t *testing.T) {
 	k.announce()
 	p.awaitLine("continues at " + string(a.addr))
 	k.reap()
-	k.awaitAllAt(a)
+	k.awaitAllAt(a.addr)
 }
 
 func TestRestartKeepsTheNumberOfConnections(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"golang.org/x/sys/unix"
 )
 
@@ -73,10 +74,10 @@ func (a *attachment) detach() error {
 	}
 	if used, ok := errors.AsType[*inUseError](err); ok {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s %w and stays attached, but nobody reconnects it if its connection breaks", a.device.path, used),
-			Next: "run the same command again; or end that use (umount), then type: blockrepl detach " + a.device.path}
+			Next: "run the same command again; or end that use (umount), then type: " + finding.Run("detach", a.device.path).Text}
 	}
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s stays attached, because nobody can tell whether it is in use: %w", a.device.path, err),
-		Next: "when that is over, type: blockrepl detach " + a.device.path}
+		Next: "when that is over, type: " + finding.Run("detach", a.device.path).Text}
 }
 
 // detachUnused disconnects the device, or returns an inUseError. In doubt it leaves the device attached, because

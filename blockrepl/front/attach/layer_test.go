@@ -94,7 +94,7 @@ func TestAttachShowsASnapshot(t *testing.T) {
 		return p
 	}
 	old := fill(1)
-	if _, err := r.admin().Bookmark(t.Context(), "vol0", client.BookmarkRequest{Name: "before"}); err != nil {
+	if _, err := r.admin().Snapshot(t.Context(), "vol0", client.SnapshotRequest{Name: "before"}); err != nil {
 		t.Fatal(err)
 	}
 	fill(2)

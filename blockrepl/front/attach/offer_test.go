@@ -29,7 +29,7 @@ func (k *fakeKernel) markDead() {
 
 // Bug: the device hung for ever, while attach said that it continued at the next server.
 func TestDroppedConnectionIsOfferedAgain(t *testing.T) {
-	a, b := startServer(t), startServer(t)
+	a, b := twoServers(t)
 	k := newFakeKernel(t)
 	p := k.attach(false, a.addr, b.addr)
 	p.awaitLine("is vol0")
@@ -39,14 +39,14 @@ func TestDroppedConnectionIsOfferedAgain(t *testing.T) {
 }
 
 func TestDroppedConnectionsOfSeveralAreOfferedAgain(t *testing.T) {
-	a, b := startServer(t), startServer(t)
+	a, b := twoServers(t)
 	k := newFakeKernel(t)
 	p := k.attachAs(func(at *attachment) { at.Connections, at.Timeout = 4, time.Hour }, false, a.addr, b.addr)
 	p.awaitLine("is vol0")
 	k.announceEarly()
 	p.awaitLine("continues at " + string(b.addr))
 	k.markDead()
-	k.awaitAllAt(b)
+	k.awaitAllAt(b.addr)
 }
 
 // A restarted program cannot watch the kernel's socket, and may have missed the report of its death.

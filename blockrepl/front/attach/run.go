@@ -152,6 +152,8 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 		a.inherit()
 	} else if err := a.checkFree(); err != nil {
 		return nil, a.kernelFailure(err)
+	} else if err := a.checkOnlyWriter(ctx, BackendIDs(), nbdDevice.attached); err != nil {
+		return nil, err
 	} else {
 		a.setTenure(client.NewTenure(a.Takeover))
 	}

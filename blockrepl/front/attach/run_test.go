@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -130,7 +129,7 @@ func TestAttachOpensItsDeviceWhileAServerAnswers(t *testing.T) {
 }
 
 func TestAttachMovesToAnotherServerWhenAConnectionDies(t *testing.T) {
-	a, b := startServer(t), startServer(t)
+	a, b := twoServers(t)
 	k := newFakeKernel(t)
 	p := k.attach(false, a.addr, b.addr)
 	p.awaitLine("is vol0 at " + string(a.addr))
@@ -147,14 +146,11 @@ func TestAttachMovesToAnotherServerWhenAConnectionDies(t *testing.T) {
 
 // A stopped server keeps its connections, and requests waited until the kernel's time-out for them.
 func TestAttachLeavesAHungServer(t *testing.T) {
-	a, b := startServer(t), startServer(t)
+	a, b := twoServers(t)
 	k := newFakeKernel(t)
 	p := k.attach(false, a.addr, b.addr)
 	p.awaitLine("is vol0 at " + string(a.addr))
-	if err := a.server.Process.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
-	defer a.server.Process.Signal(syscall.SIGCONT)
+	a.hangs.Store(true)
 	k.put("sys/nbd0/stat", "5 0 0 0 6 0 0 0 1 0 0 7 0 0 0 8 0\n") // a request waits
 	p.awaitLine(string(a.addr) + " does not answer; trying " + string(b.addr) + ", which serves vol0")
 	k.die()
@@ -164,7 +160,7 @@ func TestAttachLeavesAHungServer(t *testing.T) {
 	}
 }
 
-// Requests are resent only after --timeout, so it must be short without disconnecting slow servers.
+// Requests are resent only after --request-timeout, so it must be short without disconnecting slow servers.
 func TestKernelResendsSoonAndKeepsSlowServers(t *testing.T) {
 	r := startServer(t)
 	k := newFakeKernel(t)
@@ -201,7 +197,7 @@ func TestKernelResendsSoonAndKeepsSlowServers(t *testing.T) {
 
 // Bug: the first failover after a restart waited 10 s for the kernel's timer, and 5 s more for a hung server.
 func TestFirstFailoverAfterARestartIsQuick(t *testing.T) {
-	a, b := startServer(t), startServer(t)
+	a, b := twoServers(t)
 	k := newFakeKernel(t)
 	start := func(says string, servers ...client.Addr) *program {
 		p := k.attachAs(func(at *attachment) { at.Timeout = 0 }, false, servers...)
@@ -225,10 +221,7 @@ func TestFirstFailoverAfterARestartIsQuick(t *testing.T) {
 		p = start("over the connection that it had", a.addr, b.addr)
 		wantTimeout("after a restart", time.Second)
 	}
-	if err := b.server.Process.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
-	defer b.server.Process.Signal(syscall.SIGCONT)
+	b.hangs.Store(true)
 	k.die()
 	p.awaitLine("continues at " + string(a.addr))
 	wantTimeout("after the failover", slowServerTimeout, 0) // or no request to a slow server would ever complete

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
@@ -98,7 +99,7 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 // masterWait is how long a first attach waits for a master: as long as the requests of an attached device would.
 const masterWait = 24 * time.Hour
 
-var errNoMaster = errors.New("the server answers, but has not opened the volume, which may have no master; `blockrepl status` says why")
+var errNoMaster = finding.Errorf("the server answers, but has not opened the volume, which may have no master; `%v` says why", finding.Run("status"))
 
 // awaitsMaster reports whether a writer's first connection has failed, after took, because the server has held it. A
 // server does that until the volume has a master. A takeover never waits, because it might take effect much later.
@@ -121,15 +122,16 @@ func refusedOnce(err error, refused bool) error {
 	return f
 }
 
-var errHeld = errors.New("offers the volume read-only, because another client holds it: take it over with --takeover, or attach with --readonly; if `blockrepl status` calls it a standby or superseded, it takes no writer until it is activated")
+var errHeld = finding.Errorf("offers the volume read-only, because another client holds it: take it over with --takeover, or attach with --readonly; if `%v` calls it a standby or superseded, it takes no writer until it is activated",
+	finding.Run("status"))
 
 // open opens the export at one server. It opens the live volume through a.tenure, which chooses the fencing token and
 // refuses a device that has lost the volume.
 func (a *attachment) open(ctx context.Context, server client.Addr) (conn *nbdConn, err error) {
 	if a.showsFixedState() {
-		return a.dialAll(ctx, server, "", a.exportName(server))
+		return a.dialAll(ctx, server, "", a.exportName())
 	}
-	err = a.tenure.Connect(a.exportName(server), time.Now(), func(probe string, name client.ExportName) (info nbdclient.Export, err error) {
+	err = a.tenure.Connect(a.exportName(), time.Now(), func(probe string, name client.ExportName) (info nbdclient.Export, err error) {
 		if conn, err = a.dialAll(ctx, server, probe, name); err != nil {
 			return info, err
 		}

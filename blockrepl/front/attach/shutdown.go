@@ -52,10 +52,9 @@ func OfContainers(prefix string) (paths []string) {
 
 // SharesOfContainers returns the major:minor numbers of the NFS file systems that the CSI driver has mounted on the host.
 func SharesOfContainers() (numbers []string) {
-	text, _ := os.ReadFile("/proc/1/mountinfo") // without the right to read it, nothing could be unmounted either
-	for line := range strings.Lines(string(text)) {
-		if strings.Contains(line, " - nfs4 "+ShareSourceCSI) {
-			numbers = append(numbers, strings.Fields(line)[2])
+	for _, m := range mountsOf("/proc/1") { // without the right to read them, nothing could be unmounted either
+		if m.FSType == "nfs4" && strings.HasPrefix(m.Source, ShareSourceCSI) {
+			numbers = append(numbers, numberOf(m))
 		}
 	}
 	return slices.Compact(slices.Sorted(slices.Values(numbers)))
@@ -212,14 +211,11 @@ func (s *stack) containers() (pids []int) {
 	return pids
 }
 
-var mountEscapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
 // mountPoints returns the directories at which a process sees the devices mounted.
 func (s *stack) mountPoints(process string) (dirs []string) {
-	text, _ := os.ReadFile(filepath.Join(process, "mountinfo")) // the error is ignored, because the process may have exited
-	for line := range strings.Lines(string(text)) {
-		if fields := strings.Fields(line); len(fields) > 4 && s.numbers[fields[2]] {
-			dirs = append(dirs, mountEscapes.Replace(fields[4]))
+	for _, m := range mountsOf(process) {
+		if s.numbers[numberOf(m)] {
+			dirs = append(dirs, m.Mountpoint)
 		}
 	}
 	return dirs

@@ -73,7 +73,7 @@ func (a *attachment) ask(ctx context.Context, server client.Addr) (info nbdclien
 	}
 	ctx, cancel := context.WithTimeout(ctx, sizeAskWait)
 	defer cancel()
-	export := client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At, ID: a.known.ID(server, a.Servers)}
+	export := client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At, ID: a.volumeID()}
 	err = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) (err error) {
 		info, err = h.Info(export.String())
 		return err

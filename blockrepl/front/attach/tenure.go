@@ -1,11 +1,19 @@
 package attach
 
 import (
+	"cmp"
+	"context"
 	"fmt"
+	"maps"
+	"net"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
 // A tenure is one writer's use of a volume over all its connections. A device's waiting writes outlive this process, so
@@ -15,6 +23,9 @@ import (
 
 // tenureSeparator precedes the tenure in a backend identifier. No client's name contains it.
 const tenureSeparator = "\t"
+
+// idSeparator precedes the volume's UUID, which follows the tenure. client.InheritTenure ignores both.
+const idSeparator = " id "
 
 // adoptBackend returns the device's backend identifier. It also takes over the tenure and the number of connections
 // that an earlier process has stored in the identifier.
@@ -38,17 +49,63 @@ func (a *attachment) inherit() {
 		a.setTenure(client.NewTenure(false))
 		return
 	}
+	if _, id, ok := strings.Cut(a.savedTenure, idSeparator); ok {
+		a.ID = id
+	}
 	a.setTenure(client.InheritTenure(a.savedTenure))
 }
 
 // saveTenure puts the tenure into the backend identifier of a device that is about to be attached. A backup has no
 // tenure, so the name of its pinned state is saved instead. A restarted command then does not show the device a newer
-// state.
+// state. The volume's UUID keeps that command off the next volume of the name.
 func (a *attachment) saveTenure() {
 	a.savedTenure = a.pin
 	if !a.showsFixedState() && !a.ReadOnly {
 		a.savedTenure = a.tenure.Save()
 	}
+	if id := a.volumeID(); id != "" && !a.Backup {
+		a.savedTenure += idSeparator + id
+	}
+}
+
+// checkOnlyWriter refuses to replace another device of this host that writes to the volume under the same client name.
+// The servers would take this command for that device's restart. backendIDs is the result of BackendIDs.
+func (a *attachment) checkOnlyWriter(ctx context.Context, backendIDs map[string]string, isAttached func(nbdDevice) bool) error {
+	if a.Takeover || a.ReadOnly || a.showsFixedState() {
+		return nil
+	}
+	ownID := sync.OnceValue(func() string { return a.lookUpID(ctx) })
+	for _, path := range slices.Sorted(maps.Keys(backendIDs)) {
+		backendID, saved, _ := strings.Cut(backendIDs[path], tenureSeparator)
+		tenure, id, _ := strings.Cut(saved, idSeparator)
+		program, rest, _ := strings.Cut(backendID, ":")
+		volume, name, _ := strings.Cut(rest, ":")
+		isOurs := program == "blockrepl" || strings.HasPrefix(program, backendSeveral)
+		if d, _ := parseDevice(path); tenure == "" || !isOurs || name != a.Client || !isAttached(d) {
+			continue
+		}
+		if volume == a.Volume || id != "" && id == ownID() { // the volume may have been renamed
+			return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("attach: %s is attached as %s already", a.Volume, path),
+				Next: "use that device, or first type `" + finding.Run("detach", path).Text + "`; for a volume of another cluster, add --client NAME"}
+		}
+	}
+	return nil
+}
+
+// lookUpID returns the UUID of the volume that the command names, or "" if no server tells it. It does not bind the device
+// to that volume, because the name may pass on while the command waits for a master.
+func (a *attachment) lookUpID(ctx context.Context) string {
+	var found client.ServerList
+	for _, server := range a.Servers {
+		if a.ID != "" || found.ID() != "" {
+			break
+		}
+		asking, cancel := context.WithTimeout(ctx, dialWait)
+		// An error is ignored, because the attempt to connect reports it.
+		_ = greetNBD(asking, server, func(_ net.Conn, h *nbdclient.Handshake) error { found.Ask(h, a.Volume); return nil })
+		cancel()
+	}
+	return cmp.Or(a.ID, found.ID())
 }
 
 // exitLost ends the command after the device has lost its volume, and detaches the device if it is unused.

@@ -183,3 +183,73 @@ func TestAttachWithAnIDRefusesANamesake(t *testing.T) {
 		t.Errorf("got %v, want no such volume", err)
 	}
 }
+
+// Bug: the servers took the second command for the first one's restart, and the mounted device hung.
+func TestSecondDeviceOfOneClientIsRefused(t *testing.T) {
+	const tenure = tenureSeparator + "tenure 1 token 5 since 2"
+	r := startServer(t)
+	first := r.program(io.Discard)
+	conn, err := first.dialAny(t.Context(), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.sockets.close()
+	id, servers := " id "+first.volumeID(), Options{Servers: first.Servers}
+	for _, c := range []struct {
+		other   string
+		o       Options
+		refused bool
+	}{
+		{"blockrepl:vol0:host" + tenure, Options{}, true},
+		{backendSeveral + "4:vol0:host" + tenure, Options{}, true},
+		{"blockrepl:vol0:host" + tenure, Options{Takeover: true}, false},
+		{"blockrepl:vol0:host" + tenure, Options{ReadOnly: true}, false},
+		{"blockrepl:vol0:host" + tenure, Options{At: "monday"}, false},
+		{"blockrepl:vol0:host", Options{}, false}, // it only reads
+		{"blockrepl:vol1:host" + tenure, Options{}, false},
+		{"blockrepl:vol0:other" + tenure, Options{}, false},
+		{"blockrepl:former:host" + tenure + id, servers, true},
+		{"blockrepl:former:host" + tenureSeparator + id, servers, false}, // it only reads
+		{"blockrepl:former:other" + tenure + id, servers, false},
+		{"blockrepl:vol1:host" + tenure + " id 0f8fad5b-d9cb-469f-a165-70867728950e", servers, false},
+	} {
+		c.o.Volume, c.o.Client = "vol0", "host"
+		err := (&attachment{Options: c.o}).checkOnlyWriter(t.Context(), map[string]string{"/dev/nbd0": c.other}, func(nbdDevice) bool { return true })
+		if (err != nil) != c.refused {
+			t.Errorf("beside %q, with %+v: got %v", c.other, c.o, err)
+		}
+	}
+}
+
+// Bug: a mounted device wrote into the next volume of its name.
+func TestDeviceNeverReachesTheNextVolumeOfItsName(t *testing.T) {
+	r := startServer(t)
+	create := func() {
+		if _, err := r.admin().Create(t.Context(), "db", client.CreateRequest{SizeBytes: 1 << 20}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	create()
+	running, restarted := r.program(io.Discard), r.program(io.Discard)
+	running.Volume, restarted.Volume = "db", "db"
+	conn, err := running.dialAny(t.Context(), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.sockets.close()
+	running.saveTenure()
+	restarted.savedTenure = running.savedTenure
+	restarted.inherit()
+	if got, want := restarted.tenure.Save(), running.tenure.Save(); got != want {
+		t.Errorf("inherited %q, want %q", got, want)
+	}
+	if _, err := r.admin().Remove(t.Context(), "db", client.RemoveRequest{Disconnect: true, AcceptLoss: true}); err != nil {
+		t.Fatal(err)
+	}
+	create()
+	for name, a := range map[string]*attachment{"running": running, "restarted": restarted} {
+		if _, err := a.dialAny(t.Context(), true); err == nil || !strings.Contains(err.Error(), "no such volume") {
+			t.Errorf("the %s command: got %v, want no such volume", name, err)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -64,23 +65,27 @@ func (d nbdDevice) mounts(numbers map[string]bool) (names []string) {
 			continue
 		}
 		seen[space] = true
-		// A line of mountinfo looks like this: 36 35 98:0 /root /mount/point options [more] - type source options
-		for line := range strings.Lines(readTrimmed(filepath.Join(process, "mountinfo"))) {
-			fields := strings.Fields(line)
-			dash := slices.Index(fields, "-")
-			if len(fields) < 5 || dash < 0 || dash+2 >= len(fields) {
+		for _, m := range mountsOf(process) {
+			if !numbers[numberOf(m)] && !d.isDeviceOrPartition(m.Source) { // compare the source's path too, because btrfs reports an anonymous device number
 				continue
 			}
-			if !numbers[fields[2]] && !d.isDeviceOrPartition(fields[dash+2]) { // compare the source's path too, because btrfs reports an anonymous device number
-				continue
-			}
-			if name := "mounted on " + fields[4]; !slices.Contains(names, name) {
+			if name := "mounted on " + m.Mountpoint; !slices.Contains(names, name) {
 				names = append(names, name)
 			}
 		}
 	}
 	return names
 }
+
+// mountsOf returns the mounts that a process sees, given its directory in procfs. It returns none if the process has exited.
+func mountsOf(process string) []*mountinfo.Info {
+	table := readTrimmed(filepath.Join(process, "mountinfo"))
+	mounts, _ := mountinfo.GetMountsFromReader(strings.NewReader(table), nil) // the kernel writes no malformed line
+	return mounts
+}
+
+// numberOf returns the major:minor number of a mount's file system.
+func numberOf(m *mountinfo.Info) string { return fmt.Sprintf("%d:%d", m.Major, m.Minor) }
 
 func (d nbdDevice) swaps() (names []string) {
 	for line := range strings.Lines(readTrimmed(filepath.Join(d.proc, "swaps"))) {

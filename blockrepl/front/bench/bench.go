@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -37,7 +38,7 @@ func (b *Service) begin() error {
 	case b.running <- struct{}{}:
 		return nil
 	default:
-		return fmt.Errorf("server %s is busy with another measurement; try again when that has ended", b.server.ID())
+		return fault.Because(client.CauseInUse, fmt.Errorf("server %s is busy with another measurement; try again when that has ended", b.server.ID()))
 	}
 }
 

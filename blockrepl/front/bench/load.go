@@ -10,12 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"golang.org/x/sync/errgroup"
 )
 
 // Comes from: POST /v1/volumes/{name}/bench. Does: writes or reads a scratch volume as a client would, and times each
@@ -45,7 +45,7 @@ func (b *Service) Volume(ctx context.Context, v *volume.Volume, q client.BenchLo
 		return report, err
 	}
 	if !strings.HasPrefix(v.Name(), client.ScratchPrefix) || status.Config.Settings.Text(roster.KeyLabel) != client.ScratchLabel {
-		return report, fmt.Errorf("%s is not a scratch volume, and a benchmark would overwrite its data", v.Name())
+		return report, fault.Because(client.CauseState, fmt.Errorf("%s is not a scratch volume, and a benchmark would overwrite its data", v.Name()))
 	}
 	if err := checkLoad(&q, status.Size); err != nil {
 		return report, fmt.Errorf("%w: %w", server.ErrBadRequest, err)

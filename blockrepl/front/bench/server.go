@@ -3,7 +3,6 @@ package bench
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -131,9 +130,6 @@ func (b *Service) measureLink(ctx context.Context, peer record.ServerID) client.
 	link := client.LinkLatency{From: b.server.ID().String(), To: peer.String()}
 	link.Latency, link.Error = sample(ctx, func() error {
 		_, err := pingRoute.Within(pingTimeout).Call(ctx, b.server.Relay, peer, relay.None{})
-		if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-			return nil // a server of 0.4.0 lacks the route, but its refusal also takes one round trip
-		}
 		return err
 	})
 	return link

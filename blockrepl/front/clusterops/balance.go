@@ -24,13 +24,13 @@ func (s *service) spreadMasters(ctx context.Context, q client.BalanceRequest) (c
 		r.Moves = append(r.Moves, *q.Move)
 	} else {
 		poll := s.host.PollStatus(ctx, "")
-		r.Moves = append(r.Moves, poll.Moves()...)
+		r.Moves = append(r.Moves, balance.Moves(&poll)...)
 	}
 	if q.DryRun {
 		return r, nil
 	}
 	for i, m := range r.Moves {
-		err := m.Carry(ctx, s.promoteAt)
+		err := balance.Carry(ctx, m, s.promoteAt)
 		if err != nil && i > 0 && client.OutcomeOf(err) != client.OutcomeUnknown {
 			err = fmt.Errorf("%w: %d of %d masters have moved: %w", replica.ErrIncomplete, i, len(r.Moves), err)
 		}
@@ -43,14 +43,14 @@ func (s *service) spreadMasters(ctx context.Context, q client.BalanceRequest) (c
 
 var promoteOp = operation.RefTo[client.PromoteRequest, client.PromoteReport]("volume promote")
 
-// promoteAt is the client.Promoter for an operator's request, so the audit trail gets each promotion.
+// promoteAt is the balance.Promoter for an operator's request, so the audit trail gets each promotion.
 func (s *service) promoteAt(ctx context.Context, to, name string, q client.PromoteRequest) (client.PromoteReport, error) {
 	id, err := operation.ParseServer(to)
 	if err != nil {
 		return client.PromoteReport{}, err
 	}
 	at := operation.At{Volume: name, Server: id, Query: url.Values{client.AutomaticParameter: {""}}}
-	return operation.Call(ctx, s.host, promoteOp, at, q)
+	return client.Reported(operation.Call(ctx, s.host, promoteOp, at, q))
 }
 
 // balanceCalm is how long the cluster must be healthy before masters move, in multiples of peer_timeout: 30

@@ -12,7 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -22,9 +24,26 @@ import (
 func (s *service) cordon(ctx context.Context, q client.CordonRequest) (client.CordonReport, error) {
 	r, err := s.changeCordons(ctx, q)
 	if err == nil && q.Undrain {
-		r.Undrained, err = q.EndDrains(ctx, s.host.PollStatus(ctx, "").Servers, s.host.Server.Healer().Drain)
+		r.Undrained, err = s.endDrains(ctx, &q)
 	}
 	return r, err
+}
+
+// endDrains ends the drains of the named servers, unless q is a dry run, and returns those servers. An error has
+// CodeIncomplete, because the cordons have ended before.
+func (s *service) endDrains(ctx context.Context, q *client.CordonRequest) (ended []string, err error) {
+	for _, named := range s.host.PollStatus(ctx, "").Servers {
+		if !named.Draining || !slices.Contains(q.Servers, named.Server) {
+			continue
+		}
+		if !q.DryRun {
+			if _, err := s.host.Server.Healer().Drain(ctx, client.DrainRequest{Server: named.Server, Undo: true}); err != nil {
+				return ended, &client.CommandError{Code: client.CodeIncomplete, Text: fmt.Sprintf("%s is still being drained: %v", named.Server, err)}
+			}
+		}
+		ended = append(ended, named.Server)
+	}
+	return ended, nil
 }
 
 func (s *service) changeCordons(ctx context.Context, q client.CordonRequest) (r client.CordonReport, err error) {
@@ -33,8 +52,10 @@ func (s *service) changeCordons(ctx context.Context, q client.CordonRequest) (r 
 		return r, fmt.Errorf("%w: either name the servers, or select all", server.ErrBadRequest)
 	case q.Undrain && (!q.Undo || q.All):
 		return r, fmt.Errorf("%w: the field undrain needs the fields undo and servers", server.ErrBadRequest)
-	case seconds < 0 || seconds > int64(client.MaintenanceMax.Seconds()) || q.Undo && seconds != 0 || q.All && !q.Undo && seconds == 0:
-		return r, fmt.Errorf("%w: a maintenance of %d seconds: want at most %v; the field all needs a time, and the field undo allows none", server.ErrBadRequest, seconds, client.MaintenanceMax)
+	case seconds < 0 || seconds > int64(client.MaintenanceMax.Seconds()):
+		return r, fmt.Errorf("%w: a maintenance can last for up to %.0f days", server.ErrBadRequest, client.MaintenanceMax.Hours()/24)
+	case q.Undo && seconds != 0 || q.All && !q.Undo && seconds == 0:
+		return r, fmt.Errorf("%w: the field all needs a time of maintenance, and the field undo allows none", server.ErrBadRequest)
 	}
 	var check func() error
 	var outages []overview.Outage
@@ -53,13 +74,13 @@ func (s *service) changeCordons(ctx context.Context, q client.CordonRequest) (r 
 	r, err = s.host.Server.Membership().Cordon(ctx, q, s.host.Server.Wall(), check)
 	r.Stopping = namesOfOutages(outages)
 	if errors.Is(err, membership.ErrNoServer) {
-		return r, fmt.Errorf("%w: %w; `blockrepl server list` names the servers", server.ErrNotFound, err)
+		return r, finding.Errorf("%w: %w; `%v` names the servers", server.ErrNotFound, err, finding.Run("server list"))
 	}
 	if err != nil || q.DryRun {
 		return r, err
 	}
 	for _, cordoned := range r.Servers {
-		e := client.StateChange{Kind: client.EventCordoned, Text: "server " + cordoned.Server + " is " + cordoned.Text(), Args: map[string]string{"server": cordoned.Server}}
+		e := client.StateChange{Kind: client.EventCordoned, Text: "server " + cordoned.Server + " is " + wording.CordonText(cordoned.Cordon), Args: map[string]string{"server": cordoned.Server}}
 		switch {
 		case q.Undo && q.All:
 			e.Kind = client.EventUncordoned
@@ -121,11 +142,11 @@ func refuseOutages(poll *client.ClusterStatus, leaving []string, outages []overv
 			steps = append(steps, "start "+s.Server)
 		}
 		if slices.Contains(first.Missing, s.Server) && s.InMaintenance() {
-			steps = append(steps, fmt.Sprintf("end the maintenance of %s with `blockrepl server uncordon %[1]s`", s.Server))
+			steps = append(steps, fmt.Sprintf("end the maintenance of %s with `%v`", s.Server, finding.Run("server uncordon", s.Server)))
 		}
 	}
 	if v := poll.ClusterVolume(first.Volume); v == nil || v.State != client.StateHealthy {
-		steps = append(steps, "wait until `blockrepl status` is healthy")
+		steps = append(steps, "wait until `"+finding.Run("status").Text+"` is healthy")
 	}
 	if len(steps) > 0 {
 		return fault.Because(client.CauseNeedsOverride, fmt.Errorf("%s; first %s; or add --accept-outage", text, strings.Join(steps, ", then ")))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -43,7 +44,7 @@ func TestCordonedServerGetsOnlyTheCopiesThatNameIt(t *testing.T) {
 			}
 		}
 		c.Must(a.Create(ctx, "far", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, Async: []string{"d"}}))
-		c.Must(a.Bookmark(ctx, "far", client.BookmarkRequest{Name: "s"}))
+		c.Must(a.Snapshot(ctx, "far", client.SnapshotRequest{Name: "s"}))
 		c.Must(a.Clone(ctx, "far", client.CloneRequest{At: "s", To: "near"}, nil))
 		if got := membersOf(c, 0, "far") + " " + membersOf(c, 0, "near"); got != "abd ab" {
 			t.Errorf("the volume that names d, and its clone, are on %s", got)
@@ -166,7 +167,7 @@ func TestConcurrentMaintenancesDoNotStopAVolume(t *testing.T) {
 			commands.Wait()
 			for i, s := range pollAt(c, 0).Servers {
 				if s.InMaintenance() != granted[i] || granted[1] && granted[2] {
-					t.Fatalf("round %d: granted %v, and %s is %q", round, granted, s.Server, s.Cordon.Text())
+					t.Fatalf("round %d: granted %v, and %s is %q", round, granted, s.Server, wording.CordonText(s.Cordon))
 				}
 			}
 			c.Must(c.Operator(0).Cordon(ctx, client.CordonRequest{All: true, Undo: true}))

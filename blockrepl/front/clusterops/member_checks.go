@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -36,7 +37,7 @@ func checkFindings(ctx context.Context, v *volume.Volume, id record.ServerID, ro
 		}
 	}
 	if warning != "" && !accept {
-		return "", fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: %s; repair it first as `blockrepl status %s` advises, or add --accept-damage", replica.ErrRefused, warning, v.Name()))
+		return "", fault.Because(client.CauseNeedsOverride, finding.Errorf("%w: %s; repair it first as `%v` advises, or add --accept-damage", replica.ErrRefused, warning, finding.Run("status", v.Name())))
 	}
 	return warning, nil
 }
@@ -50,29 +51,32 @@ func findingsAfterRemoval(found map[record.ServerID]*client.VerifyFinding, leave
 	})
 }
 
-// checkSnapshots refuses to remove the last copy that has a snapshot's content. With accept, or if that copy does not
-// answer, it returns a warning instead. accept does not cover a held snapshot, because only a command that names a held
-// snapshot may remove it. Role 0 removes the server.
+// checkSnapshots refuses to remove a copy that has, or may have, the last content of a snapshot. With accept it returns
+// a warning instead. accept does not cover a held snapshot that the copy is known to have, because only a command that
+// names a held snapshot may remove it. Role 0 removes the server.
 func checkSnapshots(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
 	status, err := v.StatusSoon(ctx)
 	m, member := status.Config.Member(id)
 	if err != nil || !status.Serving || !member || id == status.Self || m.Role == roster.Witness || role != 0 && role != roster.Witness {
 		return "", err
 	}
-	switch lost, held, sure := v.SnapshotTransfer().LostWithout(ctx, id); {
-	case lost == "":
-		return "", nil
-	case !sure:
-		return fmt.Sprintf("%s may be the last server with the content of %s", id, lost), nil
-	case held != "":
-		return "", fault.Because(client.CauseHeld, fmt.Errorf("%w: only %s has the content of the held %s; wait until `blockrepl snapshot list %s` shows another server, or give it up first: blockrepl snapshot remove %[4]s@NAME",
-			replica.ErrRefused, id, held, v.Name()))
-	case accept:
-		return fmt.Sprintf("this loses %s, whose content no other copy has", lost), nil
-	default:
-		return "", fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: only %s has the content of %s; wait until `blockrepl snapshot list %s` shows another server, or add --yes to accept the loss",
-			replica.ErrRefused, id, lost, v.Name()))
+	loss, err := v.SnapshotTransfer().LostWithout(ctx, id)
+	if err != nil || loss.Snapshots == "" {
+		return "", err
 	}
+	list := finding.Run("snapshot list", v.Name())
+	why := fmt.Sprintf("only %s has the content of %s", id, loss.Snapshots)
+	if !loss.Sure {
+		why = fmt.Sprintf("%s does not answer, and may be the last server with the content of %s", id, loss.Snapshots)
+	}
+	switch {
+	case loss.Sure && loss.Held != "":
+		return "", fault.Because(client.CauseHeld, finding.Errorf("%w: only %s has the content of the held %s; wait until `%v` shows another server, or give it up first: %v",
+			replica.ErrRefused, id, loss.Held, list, finding.Run("snapshot remove", v.Name()+"@NAME")))
+	case !accept:
+		return "", fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: %s; wait until `%v` shows another server, or add --accept-loss", replica.ErrRefused, why, list))
+	}
+	return why, nil
 }
 
 // checkNewMember refuses to add server id to the volume if that server is being drained. It accepts a server that is

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -21,7 +23,7 @@ import (
 // Comes from: the commands of `volume member`. Does: sends them to the volume's loop. Goes to: their reports.
 
 func (s *service) forget(ctx context.Context, v *volume.Volume, q client.ForgetRequest) (out client.ForgetReport, err error) {
-	if q.Force && q.Undo {
+	if q.NoMajority && q.Undo {
 		return out, fmt.Errorf("%w: the fields force and undo exclude each other", server.ErrBadRequest)
 	}
 	server, err := operation.ParseServer(q.Server)
@@ -31,11 +33,11 @@ func (s *service) forget(ctx context.Context, v *volume.Volume, q client.ForgetR
 	soon, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
 	res, err := v.Command(soon, func(id uint64) replica.Event {
-		return replica.Forget{ID: id, Server: server, Force: q.Force, Undo: q.Undo, DryRun: q.DryRun}
+		return replica.Forget{ID: id, Server: server, Force: q.NoMajority, Undo: q.Undo, DryRun: q.DryRun}
 	})
 	if errors.Is(err, replica.ErrTimeout) && ctx.Err() == nil {
-		return out, fmt.Errorf("%w: %w: %v is excluded once every other server in sync has recorded the exclusion; now: %s; to find out: blockrepl status %s",
-			replica.ErrUnknown, replica.ErrTimeout, server, s.host.Describe(ctx, v).Reason, v.Name())
+		return out, finding.Errorf("%w: %w: %v is excluded once every other server in sync has recorded the exclusion; now: %s; to find out: %v",
+			replica.ErrUnknown, replica.ErrTimeout, server, s.host.Describe(ctx, v).Reason, finding.Run("status", v.Name()))
 	}
 	if err != nil {
 		return out, err
@@ -67,9 +69,10 @@ func (s *service) member(ctx context.Context, v *volume.Volume, q client.MemberR
 	if err != nil {
 		return out, err
 	}
-	loss, err := checkSnapshots(ctx, v, id, role, q.Yes)
-	needsYes := q.DryRun && err != nil // needsYes lets a dry run go on, so that it shows what --yes would accept.
-	if needsYes {
+	loss, err := checkSnapshots(ctx, v, id, role, q.AcceptLoss)
+	var needs []string
+	if q.DryRun && err != nil { // a dry run goes on, so that it shows what the flag would accept
+		needs = append(needs, "--accept-loss")
 		loss, err = checkSnapshots(ctx, v, id, role, true)
 	}
 	if err != nil {
@@ -88,6 +91,11 @@ func (s *service) member(ctx context.Context, v *volume.Volume, q client.MemberR
 		}
 		if err := s.checkNewMember(ctx, v, id); err != nil {
 			return out, err
+		}
+		if role != roster.Witness && !q.AcceptLoss {
+			if err := s.host.Server.Lifecycle().CheckOverwrite(ctx, v, id); err != nil {
+				return out, err
+			}
 		}
 		if reservation, err = s.host.Server.Storage().ReserveForMember(ctx, v, id, role, q.DryRun); err != nil {
 			return out, err
@@ -115,9 +123,10 @@ func (s *service) member(ctx context.Context, v *volume.Volume, q client.MemberR
 		planned := v.State().Accepted.Appoint(id, role)
 		out.Roster = volume.Members(&planned)
 	}
-	if needsYes || slices.ContainsFunc(res.Why, func(r health.Reason) bool { return r.Why == health.WhyNeedsYes }) {
-		out.Needs = "--yes"
+	if slices.ContainsFunc(res.Why, func(r health.Reason) bool { return r.Why == health.WhyNeedsYes }) {
+		needs = append(needs, "--yes")
 	}
+	out.Needs = strings.Join(needs, " ")
 	for _, warning := range []string{warning, loss, reservation.Warning} {
 		if warning != "" {
 			out.Note += "; warning: " + warning

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
@@ -19,7 +20,7 @@ func TestRefusalsHaveTheirCauses(t *testing.T) {
 		c.WantCause(client.CauseState)(a.Retire(ctx, client.RetireRequest{Server: "a"}))
 		c.WantCause(client.CauseInUse)(a.Retire(ctx, client.RetireRequest{Server: "b"}))
 		c.WantCause(client.CauseState)(a.Heal(ctx, client.HealRequest{Servers: []string{"b"}}))
-		c.WantCause(client.CauseInvalid)(a.Forget(ctx, "vol0", client.ForgetRequest{Server: "b", Force: true, Undo: true}))
+		c.WantCause(client.CauseInvalid)(a.Forget(ctx, "vol0", client.ForgetRequest{Server: "b", NoMajority: true, Undo: true}))
 		c.WantCause(client.CauseInvalid)(a.Cordon(ctx, client.CordonRequest{Servers: []string{"b"}, Undrain: true}))
 		c.WantCause(client.CauseInvalid)(a.Cordon(ctx, client.CordonRequest{All: true, Undo: true, Undrain: true}))
 		c.WantCause(client.CauseNeedsOverride)(a.Cordon(ctx, client.CordonRequest{Servers: []string{"b", "c"}, MaintenanceSeconds: 60}))
@@ -61,7 +62,7 @@ func TestPlanOfADrainNamesRemovedVolumes(t *testing.T) {
 		c.AwaitHealthy(0, 1, 2)
 		ctx, a := t.Context(), c.Operator(0)
 		c.Must(a.Create(ctx, "old", client.CreateRequest{SizeBytes: 1 << 20, Copies: 3}))
-		c.Must(a.Bookmark(ctx, "old", client.BookmarkRequest{Name: "s"}))
+		c.Must(a.Snapshot(ctx, "old", client.SnapshotRequest{Name: "s"}))
 		c.Must(a.Remove(ctx, "old", client.RemoveRequest{}))
 		for _, server := range []string{"a", "c"} {
 			if r, err := a.Drain(ctx, client.DrainRequest{Server: server, DryRun: true}); err != nil || len(r.Removed) != 1 {
@@ -81,7 +82,7 @@ func TestOneRequestSpreadsTheMasters(t *testing.T) {
 		for i, want := range []string{"map[a:3 b:0 c:0]", "map[a:1 b:1 c:1]"} {
 			time.Sleep(time.Second)
 			r, err := c.Operator(1).Balance(t.Context(), client.BalanceRequest{DryRun: i == 0})
-			if got := fmt.Sprint(new(pollAt(c, 0)).Leads()); err != nil || len(r.Moves) != 2 || got != want {
+			if got := fmt.Sprint(balance.Leads(new(pollAt(c, 0)))); err != nil || len(r.Moves) != 2 || got != want {
 				t.Errorf("got %+v, %v and the masters %s, want %s", r, err, got, want)
 			}
 		}

@@ -38,5 +38,5 @@ func (s *service) start() {
 }
 
 func (s *service) routes() []operation.Route {
-	return slices.Concat(s.copyRoutes(), s.serverRoutes(), s.issuedRoutes(), checkedRoutes())
+	return slices.Concat(s.copyRoutes(), s.serverRoutes(), s.issuedRoutes())
 }

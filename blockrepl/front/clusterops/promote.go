@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
@@ -16,6 +17,22 @@ import (
 
 // Comes from: `volume promote`, `volume resolve`, and the handovers that other servers ask for. Does: sends the command to
 // the volume's loop. Goes to: the report of the promotion.
+
+// toCandidate forwards a promotion to the server that it names.
+func toCandidate(ctx context.Context, in *operation.Input, next operation.Run) (any, error) {
+	if !in.Query.Has("server") {
+		return next(ctx, in)
+	}
+	id, err := operation.ParseServer(in.Query.Get("server"))
+	if err != nil {
+		return nil, err
+	}
+	in.AuditArguments["at_server"] = id.String()
+	if id == in.Host.Server.ID() {
+		return next(ctx, in)
+	}
+	return in.PassTo(id, ""), nil
+}
 
 // promote makes this server the volume's master. It returns a refusal in the report rather than as an error, so that
 // the operator also sees the state of each server.
@@ -141,7 +158,7 @@ func addImageWarning(here *volume.Local, volume, warning string) string {
 	case here.Verify.Suspect():
 		doubt = "in the image of this server " + explain.Difference(here.Verify)
 	case here.Scrub != nil && here.Scrub.RepairedLately:
-		doubt = "this server's disk damaged blocks within the last day, which were repaired; check it again: blockrepl volume scrub " + volume
+		doubt = "this server's disk damaged blocks within the last day, which were repaired; check it again: " + finding.Run("volume scrub", volume).Text
 	default:
 		return warning
 	}

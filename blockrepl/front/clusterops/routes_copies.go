@@ -14,13 +14,16 @@ import (
 func (s *service) copyRoutes() []operation.Route {
 	return []operation.Route{{
 		Name: "volume promote", Events: []client.EventKind{client.EventMaster},
-		Pattern: "POST /v1/volumes/{name}/promote", Action: access.ManageCopies, Changes: true, Lookup: operation.MasterlessLookup,
-		Summary: "Make this server the volume's master.", ReplacedBy: promotionsPattern,
-		Query: []operation.Parameter{{Name: client.AutomaticParameter, Type: operation.Flag, Summary: "Do not note the master as an operator's choice."}},
+		Pattern: "POST /v1/volumes/{name}/promotions", Action: access.ManageCopies, Changes: true, Lookup: operation.MasterlessLookup,
+		Summary: "Make a server the volume's master, or fail.",
+		Query: []operation.Parameter{
+			{Name: "server", Type: operation.Text, Summary: "The new master. By default, the server that is asked."},
+			{Name: client.AutomaticParameter, Type: operation.Flag, Summary: "Do not note the master as an operator's choice."},
+		},
 		Handler: operation.OnVolume(func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 			q.Automatic = operation.InputOf(ctx).Query.Has(client.AutomaticParameter)
 			return s.promote(ctx, v, q)
-		}),
+		}).Around(toCandidate),
 	}, {
 		Name: "volume member exclude", Events: []client.EventKind{client.EventExcluded},
 		Pattern: "POST /v1/volumes/{name}/forget", Action: access.ManageCopies, Changes: true, Forwardable: true, Lookup: operation.MasterlessLookup,

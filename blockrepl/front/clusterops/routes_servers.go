@@ -28,29 +28,27 @@ func (s *service) serverRoutes() []operation.Route {
 			return client.RetireReport{Server: q.Server, Warning: warning}, err
 		}),
 	}, {
-		Name: "server cordon", Events: []client.EventKind{client.EventCordoned, client.EventMaintenance, client.EventUncordoned, client.EventUndrained},
+		Name: "server cordon", Events: []client.EventKind{client.EventCordoned, client.EventMaintenance},
 		Pattern: "POST /v1/cordon", Action: access.ManageServers, Changes: true,
 		Summary: "Keep new copies off servers, begin their maintenance, or end both.",
+		Cases:   []operation.Case{operation.When(func(q *client.CordonRequest) bool { return q.Undo }, "server uncordon", client.EventUncordoned, client.EventUndrained)},
 		Handler: operation.Here("cordon", s.cordon),
 	}, {
-		Name: "server drain", Events: []client.EventKind{client.EventDraining, client.EventUndrained},
+		Name: "server drain", Events: []client.EventKind{client.EventDraining},
 		Pattern: "POST /v1/drain", Action: access.ManageServers, Changes: true,
 		Summary: "Move all copies off a server.",
+		Cases:   []operation.Case{operation.When(func(q *client.DrainRequest) bool { return q.Undo }, "server undrain", client.EventUndrained)},
 		Handler: fleetCommand(s, "drain", s.drain),
 	}, {
-		Name: "disk drain", Events: []client.EventKind{client.EventDiskDraining, client.EventDiskUndrained},
+		Name: "disk drain", Events: []client.EventKind{client.EventDiskDraining},
 		Pattern: "POST /v1/drain-disk", Action: access.ManageServers, Changes: true,
 		Summary: "Move all copies off a disk.",
+		Cases:   []operation.Case{operation.When(func(q *client.DiskDrainRequest) bool { return q.Undo }, "disk undrain", client.EventDiskUndrained)},
 		Handler: fleetCommand(s, "drain-disk", (*heal.Healer).DrainDisk),
 	}, {
-		Name:    "disk upgrade",
-		Pattern: "POST /v1/upgrade-disks", Action: access.ManageServers, Changes: true,
-		Summary: "Move the logs and snapshots of copies from the data directory to the disks of their images.",
-		Handler: fleetCommand(s, "upgrade-disks", (*heal.Healer).UpgradeDisks),
-	}, {
 		Name:    "server heal",
-		Pattern: "POST /v1/heal", Action: access.ManageServers, Changes: true,
-		Summary: "Replace the copies of servers that are away.", ReplacedBy: healsPattern,
+		Pattern: "POST /v1/heals", Action: access.ManageServers, Changes: true,
+		Summary: "Replace the copies of servers that are away. Fail unless every connected server accepts that.",
 		Handler: fleetCommand(s, "heal", (*heal.Healer).Heal),
 	}, {
 		Name:    "server balance",

@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
@@ -43,10 +44,10 @@ func (s *service) retire(ctx context.Context, q *client.RetireRequest) (warning 
 	if id == s.host.Server.ID() {
 		return "", fault.Because(client.CauseState, fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id))
 	}
-	noMajority := q.Force || q.NoMajority
-	acceptLoss := q.Force || q.AcceptLoss
+	noMajority := q.NoMajority
+	acceptLoss := q.AcceptLoss
 	if s.host.Server.Trust().IsDoor(id) { // A door (proxy) that is not a member has only a certificate, so retiring it means revoking that.
-		_, err := s.host.Server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: noMajority, DryRun: q.DryRun})
+		_, err := s.host.Server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, NoMajority: noMajority, IgnoreClocks: noMajority, DryRun: q.DryRun})
 		return "", err
 	}
 	// Take the claim (a cluster-wide lock) before the poll, so that the poll's result stays true.
@@ -59,6 +60,9 @@ func (s *service) retire(ctx context.Context, q *client.RetireRequest) (warning 
 	defer cancel()
 	poll := s.host.PollStatus(ctx, "")
 	lost, err := checkNotMember(&poll, id, acceptLoss)
+	if err == nil && !acceptLoss {
+		err = checkNoLastSnapshot(&poll, s.host.Server.Directory().Metadata(), id)
+	}
 	if err == nil && !noMajority {
 		err = checkNoneHidden(&poll, id, s.mayHide)
 	}
@@ -109,6 +113,21 @@ func checkNotMember(s *client.ClusterStatus, id record.ServerID, acceptLoss bool
 	return unreachable, nil
 }
 
+// checkNoLastSnapshot returns an error if server id, a former copy, may have the last content of a snapshot. A
+// volume in a worse state than degraded does not say which snapshots it lacks, so each of its former copies may.
+func checkNoLastSnapshot(s *client.ClusterStatus, listed *directory.Metadata, id record.ServerID) error {
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		tells := v.State == client.StateHealthy || v.State == client.StateDegraded
+		wasCopy := func(d directory.Volume) bool { return slices.Contains(d.Evicted, id) }
+		if slices.Contains(overview.LastWithSnapshots(v), id.String()) || !tells && slices.ContainsFunc(listed.Holders(v.Name), wasCopy) {
+			return fault.Because(client.CauseNeedsOverride, finding.Errorf("server %s may have the last content of a snapshot of volume %s: let it run until `%v` is healthy; "+
+				"or, to give the snapshot up, add --accept-loss", id, v.Name, finding.Run("status", v.Name)))
+		}
+	}
+	return nil
+}
+
 // checkNoneHidden returns an error if a server that does not answer may have volumes that the directory lacks.
 func checkNoneHidden(s *client.ClusterStatus, id record.ServerID, mayHide func(record.ServerID) bool) error {
 	var away []string
@@ -139,8 +158,8 @@ func (s *service) checkRemoved(ctx context.Context, id record.ServerID, force bo
 	}
 	for _, k := range kept {
 		if len(k.Servers) == 1 && !force {
-			return nil, fault.Because(client.CauseNeedsOverride, fmt.Errorf("server %s has the last reachable copy of the removed volume %s: restore it with `blockrepl volume undelete %[2]s`, "+
-				"or delete it for good with `blockrepl volume remove %[2]s`", id, k.Name))
+			return nil, fault.Because(client.CauseNeedsOverride, finding.Errorf("server %s has the last reachable copy of the removed volume %s: restore it with `%v`, "+
+				"or delete it for good with `%v`", id, k.Name, finding.Run("volume undelete", k.Name), finding.Run("volume remove", k.Name)))
 		}
 	}
 	return kept, nil

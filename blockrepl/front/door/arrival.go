@@ -8,17 +8,16 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
-// Comes from: a client with the export option `reconnects` that has not written. Does: tells the volume of the client's
-// arrival, and of its clean departure (rule D8). Goes to: the client map; package writers explains arrivals.
+// Comes from: a client that reconnects by itself, and has not written. Does: tells the volume of the client's arrival
+// (rule D8). Goes to: the client map; package writers explains arrivals.
 
 // announcePauseMax is the longest pause between two attempts to announce an arrival.
 const announcePauseMax = 10 * time.Second
 
-// isUnattachedWriter reports whether rule D8 applies to the client. A member of release 0.5.0 reports no handshake, and
-// keeps no arrivals.
+// isUnattachedWriter reports whether rule D8 applies to the client. An arrival needs a known handshake.
 func (d *Disk) isUnattachedWriter() bool {
 	r := &d.request
-	return r.Export.Reconnects && !r.Export.ReadOnly && !r.Handshake.IsZero() && !d.group.hasAttached()
+	return r.Reconnects() && !r.Export.ReadOnly && !r.Handshake.IsZero() && !d.group.hasAttached()
 }
 
 // announce starts to announce the client's arrival, and retries until the client attaches or leaves. The channel is
@@ -44,18 +43,6 @@ func (d *Disk) arrive() {
 		case <-d.announce():
 		case <-time.After(d.door.cfg.PeerTimeout / 4):
 		}
-	}
-}
-
-// depart withdraws the arrival of a client that has disconnected cleanly.
-func (d *Disk) depart() {
-	if !d.leaves.Load() || !d.isUnattachedWriter() {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(d.ctx), d.door.cfg.PeerTimeout)
-	defer cancel()
-	if err := d.tell(ctx, AskDepart); err != nil {
-		d.log.Info("the volume has not noted that a client has left, so a takeover may bar that client", "err", err)
 	}
 }
 

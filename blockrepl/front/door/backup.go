@@ -23,8 +23,7 @@ const (
 )
 
 // OpenBackup opens the backup that r names at the first of the servers that agrees. The disk ends with ctx.
-//
-// r must have no ID. A server of release 0.5.0 then refuses it, instead of opening the living volume.
+// r has no ID, because that would name a living volume.
 func (d *Door) OpenBackup(ctx context.Context, r *Request, servers []record.ServerID) (nbd.Disk, nbd.Info, error) {
 	opening, cancel := context.WithTimeout(ctx, backupOpenTimeout)
 	defer cancel()
@@ -47,7 +46,7 @@ func (d *Door) OpenBackup(ctx context.Context, r *Request, servers []record.Serv
 		}
 		refusal = err
 	}
-	return nil, nbd.Info{}, cmp.Or(refusal, fmt.Errorf("%w: this door reaches no server that opens backups for it, which takes release 0.6.0", nbd.ErrNotPermitted))
+	return nil, nbd.Info{}, cmp.Or(refusal, fmt.Errorf("%w: this door reaches no server that opens backups for it", nbd.ErrNotPermitted))
 }
 
 // remoteBackup is the nbd.Disk of a backup that another server has open.

@@ -3,6 +3,7 @@ package door
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -26,6 +27,7 @@ type Disk struct {
 	request Request // fixed once Open returns
 	client  Client
 	patient bool
+	origin  Origin
 	group   *group
 	log     *slog.Logger
 
@@ -39,6 +41,8 @@ type Disk struct {
 	lastNoWait        atomic.Pointer[moment] // the latest time at which no write was waiting in this door (rule D4)
 	openedAt          record.Seq             // the volume's position at the client's handshake; 0 after a restart of this server
 	leaves            atomic.Bool            // the client is disconnecting cleanly
+	outlived          atomic.Bool            // the client has ended a later connection of the group, so it may have abandoned this one
+	former            []record.ServerID      // the members at which an upstream has broken; owned by the goroutine run
 
 	comparesWrites atomic.Bool // repeats is in use
 	repeats        repeats
@@ -71,6 +75,7 @@ type Options struct {
 	Patient bool
 	// Greeted is the time at which the server accepted the client's connection. Zero means now.
 	Greeted time.Time
+	Origin  Origin
 }
 
 // Open connects a client to a volume. ctx is the context of the client's connection. Errors are those of nbd.Exports.
@@ -78,9 +83,19 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 	greeted := cmp.Or(o.Greeted, time.Now())
 	r.ID = o.Layout.ID
 	r.Export.ReadOnly = r.Export.ReadOnly || r.Export.Stale || r.Export.At != ""
-	disk := d.newDisk(ctx, r, c, o.Patient)
+	disk := d.newDisk(ctx, r, c, o.Patient, o.Origin.on(&o.Layout))
+	if disk.needsName() && !r.Export.Takeover && errors.Is(disk.checkName(ctx, o.Layout), errNameInUse) {
+		disk.log.Warn("volume is held by another client; offered read-only", "err", errNameInUse)
+		disk.request.Export.ReadOnly = true
+	}
 	d.join(disk, o.Layout, volume.Trail{})
 	l, err := disk.connectFirst(o.Here)
+	if err == nil && l.layout.Shared && disk.needsName() { // only a member knows that the volume is shared
+		disk.discard(l)
+		disk.Close()
+		o.Layout.Shared = true
+		return d.Open(ctx, r, c, o)
+	}
 	if err == nil {
 		disk.openedAt = l.Position().Seq
 		disk.lastNoWait.Store(&moment{time: time.Now(), seq: disk.openedAt})
@@ -97,8 +112,8 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 	return disk, l.Info, nil
 }
 
-func (d *Door) newDisk(ctx context.Context, r Request, c Client, patient bool) *Disk {
-	disk := &Disk{door: d, request: r, client: c, patient: patient, wake: make(chan struct{}, 1),
+func (d *Door) newDisk(ctx context.Context, r Request, c Client, patient bool, origin Origin) *Disk {
+	disk := &Disk{door: d, request: r, client: c, patient: patient, origin: origin, wake: make(chan struct{}, 1),
 		log: d.cfg.Logger.With("volume", r.Export.Volume, "client", r.Identity)}
 	disk.ctx, disk.cancel = context.WithCancelCause(ctx)
 	return disk
@@ -344,7 +359,11 @@ func (d *Disk) Leave() {
 func (d *Disk) Close() error {
 	d.cancel(net.ErrClosed)
 	d.wg.Wait()
-	d.door.leave(d)
-	d.depart()
+	left := d.leaves.Load() || HungUp(context.Cause(d.ctx))
+	last := d.door.leave(d, left)
+	if last {
+		d.freeName()
+	}
+	d.depart(left, last)
 	return nil
 }

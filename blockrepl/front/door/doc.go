@@ -9,6 +9,8 @@
 //	group.go     the connections of one client, which move together
 //	repeats.go   recognizes a write that QEMU has repeated on a later connection
 //	arrival.go   announces a client that has not written yet
+//	departure.go tells the volume that a client has left
+//	origin.go    keeps two clients with one default name apart
 //	search.go    chooses a member
 //	watch.go     leaves a member that stalls, or that is no longer the nearest
 //	suspend.go   carries a Disk across a restart of this server
@@ -39,8 +41,16 @@
 //   - D8. A door announces a client with `reconnects` when it connects. So a takeover or a rollback shuts that client out
 //     even if none of its writes has arrived.
 //
-// The client's token passes through unchanged. Tokens invented by the door were rejected: they would lock out the
-// client's own next token, and the target of a live migration, which connects long before it writes.
+// # Who a client is
+//
+//   - D9. QEMU reconnects only with its next request. So its attachment stays, whatever its connections do, until the
+//     client says goodbye, closes its side, or its process has ended. A connection that a server closes ends nothing.
+//   - D10. On a unix socket, a client that may reconnect is a process. The server gives the process one token, above all
+//     that the records have for its name, and binds it to the volume's id. The daemon keeps both across its restarts.
+//     A token for each connection was rejected: it would lock out the target of a live migration, which connects long
+//     before it writes.
+//   - D11. Of a door's clients that share a default name, only one writes. That covers all clients on the door's host,
+//     because their default name ends in the server's id. On a shared volume, a process of rule D10 has a name of its own.
 //
 // A door resumes by the volume's id, and only at a member whose journal includes the client's last completed
 // write. So it follows neither a reused name nor the other side of a split brain.

@@ -40,6 +40,14 @@ type Request struct {
 	Import bool `json:",omitempty"`
 	// Resends is set if the client may reconnect by itself, and resend its unanswered writes.
 	Resends bool `json:",omitempty"`
+	// Stays is set if the client's attachment outlasts its connections. The door then owes the volume an AskRelease.
+	Stays bool `json:",omitempty"`
+	// Process is set if the door's server watches the client's process, and has chosen its token (rule D10).
+	Process bool `json:",omitempty"`
+	// Watched is set if the door's server has bound the client's process to this volume, whoever has chosen the token.
+	Watched bool `json:",omitempty"`
+	// Departure goes with AskRelease.
+	Departure *volume.Departure `json:",omitempty"`
 	// Handshake is the moment at which the client opened its connection. It is zero for the first upstream.
 	Handshake writers.Handshake `json:",omitzero"`
 
@@ -47,6 +55,9 @@ type Request struct {
 	Route  uint64          // the id of the door's route; only connections with the same Route share an attachment
 	Resume *volume.Trail   // the client's progress on earlier connections; nil for a new client
 }
+
+// Reconnects reports whether the client is taken to reconnect by itself, so that its door announces it (rule D8).
+func (r *Request) Reconnects() bool { return r.Export.Reconnects || r.Process }
 
 // Client lets a member of the volume check or close the connection on which a Request arrived.
 type Client interface {
@@ -90,13 +101,13 @@ type Opened struct {
 	At     string // the snapshot or number that Export.At resolved to
 	Layout Layout
 	// Since and Claims are the results of volume.Conn.Since and volume.Conn.Claims: the record number from which the
-	// client's tenure counts, and whether the client displaces another. A member of release 0.4.0 sets neither.
+	// client's tenure counts, and whether the client displaces another.
 	Since  record.Seq `json:",omitempty"`
 	Claims bool       `json:",omitempty"`
-	// Handshake is the result of volume.Conn.Handshake. A member of release 0.5.0 does not set it.
+	// Handshake is the result of volume.Conn.Handshake.
 	Handshake writers.Handshake `json:",omitzero"`
 	// Team is the project against whose share of a limited door's connections this one counts. It is set only for a
-	// limited door that serves several projects, and not by release 0.5.0.
+	// limited door that serves several projects.
 	Team string `json:",omitempty"`
 }
 
@@ -137,13 +148,19 @@ const (
 	// AskArrive and AskDepart fill no field either; see volume.Volume.Arrive and Depart.
 	AskArrive Question = "arrive"
 	AskDepart Question = "depart"
+	// AskRelease and AskForget fill none; see volume.Volume.Release and Forget.
+	AskRelease Question = "release"
+	AskForget  Question = "forget"
 )
 
 // Answer is the result of a Query.
 type Answer struct {
-	Info      nbd.Info
-	Contexts  []string      // metadata contexts
-	Addresses []client.Addr // where the member accepts NBD clients
+	Info nbd.Info
+	// Tokens goes with Info for a Request with Process. It is nil if the member runs release 0.6.0, or the client may
+	// only read.
+	Tokens    *volume.Tokens `json:",omitempty"`
+	Contexts  []string       // metadata contexts
+	Addresses []client.Addr  // where the member accepts NBD clients
 }
 
 // Peers opens tunnels to other servers; server.Server implements it.
@@ -182,9 +199,12 @@ type Door struct {
 	tunnels atomic.Int32 // counts the tunnels being served
 	teams   fair.Pool    // counts those that have named their volume
 
-	mu     sync.Mutex // guards groups and their disks; never held while blocking
+	mu     sync.Mutex // guards the maps, and the groups' disks; never held while blocking
 	groups map[groupKey]*group
+	users  map[defaultName]*group // the client that writes under each default name
 }
 
 // New returns a Door. It starts no goroutines: those belong to each Disk and to each call of Serve.
-func New(cfg Config) *Door { return &Door{cfg: cfg, groups: map[groupKey]*group{}} }
+func New(cfg Config) *Door {
+	return &Door{cfg: cfg, groups: map[groupKey]*group{}, users: map[defaultName]*group{}}
+}

@@ -287,6 +287,7 @@ func TestClientIsDisconnectedOnlyIfTheVolumeIsGoneOrRejectsIt(t *testing.T) {
 		"one member rejects, and one is away": {a: nbd.ErrNotPermitted, b: nbd.ErrHang},
 		"removed":                             {a: unknown, b: unknown, removed: true, want: true},
 		"removed while a member is away":      {a: unknown, b: nbd.ErrHang, removed: true, want: true},
+		"removed while all members are away":  {a: nbd.ErrHang, b: nbd.ErrHang, removed: true, want: true},
 		"the permission was revoked":          {a: unknown, b: unknown, located: Layout{Copies: both, Current: true}, want: true},
 		"the other side of a split brain":     {a: volume.ErrDiverged, b: unknown, located: Layout{Copies: both}, want: true},
 	} {
@@ -460,7 +461,7 @@ func TestStateOfVersion1Opens(t *testing.T) {
 		t.Fatal(err)
 	}
 	inWorld(t, idDoor, func(t *testing.T, w *world) {
-		d, err := w.door.Resume(t.Context(), &s, new(fakeClient))
+		d, err := w.door.Resume(t.Context(), &s, new(fakeClient), Origin{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -471,7 +472,7 @@ func TestStateOfVersion1Opens(t *testing.T) {
 	})
 }
 
-// A member of release 0.5.0 knows no handshakes, but refuses the request if anyone has attached after that generation.
+// The member refuses the request if anyone has attached after that generation.
 func TestFirstAttachOfAClientThatReconnectsNamesItsHandshake(t *testing.T) {
 	inWorld(t, idDoor, func(t *testing.T, w *world) {
 		c, r := new(fakeClient), Request{Identity: "vm"}

@@ -288,6 +288,9 @@ func (d *Disk) run() {
 			return
 		}
 		l.route.end(cause)
+		if !slices.Contains(d.former, l.route.member) {
+			d.former = append(d.former, l.route.member)
+		}
 		lost := time.Now()
 		if lost.Sub(began) > pauseMax {
 			pause = 0
@@ -312,14 +315,15 @@ func (d *Disk) run() {
 // lingerMax is how long an idle client stays connected after it was superseded.
 const lingerMax = time.Hour
 
-// linger keeps a superseded client with `reconnects` and a token connected until its next read or write, which gets no
+// linger keeps a superseded client that reconnects and has a token connected until its next read or write, which gets no
 // answer. The source of a live migration flushes its disk when it exits. Without a connection it would wait for its whole
 // reconnect-delay, because its token is refused.
 func (d *Disk) linger(cause error) {
 	// Without the option, the client's next connection would join this Disk's group, and be superseded too.
-	if want := &d.request.Export; !superseded(cause) || want.Token == 0 || !want.Reconnects {
+	if r := &d.request; !superseded(cause) || r.Export.Token == 0 || !r.Reconnects() {
 		return
 	}
+	d.freeName()
 	for began := time.Now(); !d.busy() && time.Since(began) < lingerMax; {
 		if !clock.Sleep(d.ctx, watchEvery) {
 			return
@@ -431,7 +435,7 @@ func (d *Disk) isGoneOrRejected(failed *searchError) (bool, error) {
 	if failed.rejects(&layout) {
 		return true, nil
 	}
-	return !layout.Current && slices.ContainsFunc(failed.errs, unknown) && d.door.cfg.Gone(round, d.request.Export.Volume, d.request.ID), nil
+	return !layout.Current && d.door.cfg.Gone(round, d.request.Export.Volume, d.request.ID), nil
 }
 
 // reachable reports whether another server with a copy accepts tunnels.

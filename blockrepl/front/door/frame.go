@@ -9,11 +9,13 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -27,10 +29,15 @@ import (
 // upstream's position (epoch counter, epoch server, number), for which NBD has no field. Reads and writes have raw
 // payloads, errors have their text, and the rest is JSON. There is no checksum, because tunnels use TLS or
 // loopback.
+//
+// While the network limits a tunnel, the data of writes and reads is compressed, if the other end has set flagUnpacks
+// in any frame. The flags then have the codec. Release 0.6.0 neither sets that flag nor looks at it.
 const (
 	frameVersion = 1
 	headerBytes  = 56
 	flagNoHole   = 1
+	flagUnpacks  = 2
+	codecShift   = 2 // the flags from this bit on are a record.Codec
 )
 
 type op uint8
@@ -91,10 +98,20 @@ func parseHeader(b []byte) (header, error) {
 	h := header{op: op(b[1]), status: b[2], flags: b[3], size: int(size), id: le.Uint64(b[8:]), off: int64(le.Uint64(b[16:])), n: int64(le.Uint64(b[24:]))}
 	h.at = epochs.Point{Epoch: record.Epoch{Counter: le.Uint64(b[32:]), Server: record.ServerID(b[40:48])}, Seq: record.Seq(le.Uint64(b[48:]))}
 	if b[0] != frameVersion || size > nbd.MaxPayloadDefault || h.off < 0 || h.n < 0 ||
-		h.op == opRead && h.n > nbd.MaxPayloadDefault || h.op == opWrite && h.n != int64(size) || h.op == opPing && size != 0 {
+		h.op == opRead && h.n > nbd.MaxPayloadDefault || h.op == opWrite && !h.holdsWrite() || h.op == opPing && size != 0 {
 		return h, fmt.Errorf("%w: header % x", errProtocol, b)
 	}
 	return h, nil
+}
+
+func (h *header) codec() record.Codec { return record.Codec(h.flags >> codecShift) }
+
+// holdsWrite reports whether the payload has a size that suits a write of h.n bytes.
+func (h *header) holdsWrite() bool {
+	if h.codec() == record.CodecNone {
+		return h.n == int64(h.size)
+	}
+	return int64(h.size) < h.n && h.n <= nbd.MaxPayloadDefault
 }
 
 // statuses maps a reply's status byte to the error that it stands for. Add new errors only at the end, because the
@@ -140,17 +157,20 @@ func endsUpstream(err error) bool {
 type frame struct {
 	header
 	payload []byte
+	isData  bool  // payload is a volume's data, which may be compressed
 	cost    int64 // in a reply: the bytes that the request holds of the member's tunnelBytes budget
 }
 
 // stream is one end of a tunnel. One goroutine receives, one runs runSender, and any may send.
 type stream struct {
-	conn   net.Conn
-	ctx    context.Context // the tunnel's lifetime
-	cancel context.CancelCauseFunc
-	in     *bufio.Reader
-	head   [headerBytes]byte // the receiving goroutine's buffer for a header
-	wake   chan struct{}
+	conn    net.Conn
+	ctx     context.Context // the tunnel's lifetime
+	cancel  context.CancelCauseFunc
+	in      *bufio.Reader
+	head    [headerBytes]byte // the receiving goroutine's buffer for a header
+	wake    chan struct{}
+	gauge   *peer.Gauge
+	unpacks atomic.Bool // the other end takes compressed data
 
 	check func([]frame) error // called before each batch is written; an error ends the stream; may be nil
 	sent  func(*frame)        // called after each frame is written; may be nil
@@ -181,7 +201,7 @@ func newStream(ctx context.Context, conn net.Conn, beforeWait func()) *stream {
 	}
 	s := &stream{
 		conn: conn, in: bufio.NewReaderSize(in, bufferBytes), out: bufio.NewWriterSize(conn, bufferBytes),
-		wake: make(chan struct{}, 1), writing: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), writing: make(chan struct{}, 1), gauge: peer.NewGauge(conn),
 	}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(s.ctx, func() { conn.Close() })
@@ -215,15 +235,35 @@ func (s *stream) receive() (header, error) {
 		if _, err := io.ReadFull(s.in, s.head[:]); err != nil {
 			return header{}, err
 		}
-		if h, err := parseHeader(s.head[:]); err != nil || h.op != opPing {
+		h, err := parseHeader(s.head[:])
+		if h.flags&flagUnpacks != 0 && !s.unpacks.Load() {
+			s.unpacks.Store(true)
+		}
+		if err != nil || h.op != opPing {
 			return h, err
 		}
 	}
 }
 
+// readPayload fills p with the payload of the frame whose header is h, uncompressed.
+func (s *stream) readPayload(h *header, p []byte) error {
+	if h.codec() == record.CodecNone {
+		_, err := io.ReadFull(s.in, p)
+		return err
+	}
+	stored := record.Alloc(h.size)
+	defer record.Free(stored)
+	if _, err := io.ReadFull(s.in, stored); err != nil {
+		return err
+	}
+	if _, err := record.Unpack(p[:0], h.codec(), stored, len(p)); err != nil {
+		return fmt.Errorf("%w: %v", errProtocol, err)
+	}
+	return nil
+}
+
 // push queues a frame for the next flush.
 func (s *stream) push(f frame) {
-	f.size = len(f.payload)
 	s.mu.Lock()
 	s.queue = append(s.queue, f)
 	s.mu.Unlock()
@@ -285,13 +325,32 @@ func (s *stream) flushLocked() {
 	}
 	for i := range s.batch {
 		f := &s.batch[i]
-		_, _ = s.out.Write(f.append(s.out.AvailableBuffer())) // Flush returns the error
-		_, _ = s.out.Write(f.payload)
+		s.write(f)
 		if s.sent != nil {
 			s.sent(f)
 		}
 	}
 	if err := s.out.Flush(); err != nil {
 		s.cancel(err)
+	}
+	s.gauge.Sample()
+}
+
+// write adds a frame to s.out, whose Flush returns any error.
+func (s *stream) write(f *frame) {
+	codec, stored := record.CodecNone, f.payload
+	if f.isData && s.unpacks.Load() {
+		codec, stored = record.PackUpTo(f.payload, record.CodecFor(s.gauge.Wait(), len(f.payload)))
+	}
+	h := f.header
+	h.flags |= flagUnpacks | uint8(codec)<<codecShift
+	h.size = len(stored)
+	_, _ = s.out.Write(h.append(s.out.AvailableBuffer()))
+	_, _ = s.out.Write(stored)
+	if codec != record.CodecNone {
+		record.Free(stored)
+	}
+	if len(f.payload) >= bufferBytes {
+		s.gauge.Sample() // a batch of such frames takes long
 	}
 }

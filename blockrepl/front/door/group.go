@@ -34,6 +34,7 @@ type groupKey struct {
 	volume   record.VolumeID
 	identity string
 	token    uint64
+	program  string // Origin.Program
 }
 
 // route is the member that a client's connections currently use, with the one attachment that they share there. Ending
@@ -57,15 +58,16 @@ var errAbandoned = errors.New("the client abandoned requests on another connecti
 // the volume's servers in layout, and the client's earlier progress in trail.
 func (d *Door) join(disk *Disk, layout Layout, trail volume.Trail) {
 	r := &disk.request
-	key := groupKey{r.ID, r.Identity, r.Export.Token}
+	key := groupKey{r.ID, r.Identity, r.Export.Token, disk.origin.Program}
 	disk.group = &group{key: key, lock: make(chan struct{}, 1), layout: layout, trail: trail, attached: trail.Gen != 0}
-	if r.Export.ReadOnly || r.Export.Reconnects {
-		return
-	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if r.Export.ReadOnly || r.Export.Reconnects {
+		disk.group.disks = []*Disk{disk}
+		return
+	}
 	// A client whose connections have all ended starts afresh, even if their disks are not closed yet.
-	if g := d.groups[key]; g != nil && slices.ContainsFunc(g.disks, func(o *Disk) bool { return !o.client.Gone() }) {
+	if g := d.groups[key]; g != nil && g.isConnectedLocked() {
 		disk.group = g
 		g.watchRepeats(disk)
 		// The new connection may repeat writes of a closed connection that are still on their way. End the route, so
@@ -78,16 +80,28 @@ func (d *Door) join(disk *Disk, layout Layout, trail volume.Trail) {
 	disk.group.disks = append(disk.group.disks, disk)
 }
 
-// leave removes a disk from its group, and forgets an empty group.
-func (d *Door) leave(disk *Disk) {
+// isConnectedLocked reports whether one of the group's connections is open. The caller holds Door.mu.
+func (g *group) isConnectedLocked() bool {
+	return slices.ContainsFunc(g.disks, func(o *Disk) bool { return !o.client.Gone() })
+}
+
+// leave removes a disk from its group. It forgets an empty group, and reports whether it is empty. left is set if
+// the client has ended the connection.
+func (d *Door) leave(disk *Disk, left bool) (empty bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	g := disk.group
 	g.forgetElders(disk)
+	if i := slices.Index(g.disks, disk); left && i > 0 {
+		for _, elder := range g.disks[:i] {
+			elder.outlived.Store(true)
+		}
+	}
 	g.disks = slices.DeleteFunc(g.disks, func(o *Disk) bool { return o == disk })
 	if len(g.disks) == 0 && d.groups[g.key] == g {
 		delete(d.groups, g.key)
 	}
+	return len(g.disks) == 0
 }
 
 // release unlocks g.lock.
@@ -155,6 +169,9 @@ func (g *group) attach(l *upstream, first volume.First) error {
 	trail.AsOf = asOf
 	trail.Handshake = l.disk.request.Handshake
 	if !g.attached {
+		if err := l.disk.takeName(l.ctx, first.Takeover); err != nil {
+			return err
+		}
 		trail.First = &first
 		if l.disk.request.Export.Reconnects && !first.Takeover {
 			trail.Gen = l.disk.openedAt
@@ -165,6 +182,8 @@ func (g *group) attach(l *upstream, first volume.First) error {
 		g.advance(l.Position())
 	} else if endsUpstream(err) {
 		g.fenceStalledWrite(l.disk)
+	} else {
+		l.disk.freeName()
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()

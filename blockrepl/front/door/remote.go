@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"maps"
 	"net"
 	"slices"
@@ -134,10 +133,10 @@ func (r *remote) receiveReply() error {
 	if payload == nil || h.status != 0 {
 		payload = make([]byte, h.size)
 	}
-	if !ok || h.op != opReply || len(payload) != h.size {
+	if !ok || h.op != opReply || h.codec() == record.CodecNone && len(payload) != h.size {
 		return fmt.Errorf("%w: unexpected reply %d of %d bytes", errProtocol, h.id, h.size)
 	}
-	if _, err := io.ReadFull(r.in, payload); err != nil {
+	if err := r.readPayload(&h, payload); err != nil {
 		return err
 	}
 	if h.status != 0 {
@@ -244,7 +243,7 @@ func (r *remote) startRead(rd read) {
 var writeOps = [256]nbd.Op{opWrite: nbd.OpWrite, opTrim: nbd.OpTrim, opZero: nbd.OpZero}
 
 func (r *remote) Submit(_ context.Context, w *nbd.Write) {
-	f := frame{header: header{op: op(slices.Index(writeOps[:], w.Op)), off: w.Off, n: w.Len}, payload: w.Data}
+	f := frame{header: header{op: op(slices.Index(writeOps[:], w.Op)), off: w.Off, n: w.Len}, payload: w.Data, isData: true}
 	if w.NoHole {
 		f.flags = flagNoHole
 	}

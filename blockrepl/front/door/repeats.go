@@ -43,7 +43,7 @@ func (g *group) watchRepeats(d *Disk) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, elder := range g.disks {
-		if d.request.Resends && elder.request.Resends {
+		if d.request.Resends && elder.request.Resends && !d.request.Process { // no write lingers in a unix socket
 			d.repeats.elders = append(d.repeats.elders, elder)
 			elder.repeats.checks = repeatsMax
 			elder.comparesWrites.Store(true)

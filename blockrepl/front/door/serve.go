@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -83,7 +82,11 @@ func (t *inbound) serveNext(first bool) error {
 		return fmt.Errorf("%w: request %d is out of order", errProtocol, h.op)
 	}
 	id := h.id
-	cost := requestCost + int64(h.size)
+	size := h.size
+	if h.op == opWrite {
+		size = int(h.n) // uncompressed
+	}
+	cost := requestCost + int64(size)
 	if h.op == opRead {
 		cost += h.n
 	}
@@ -94,9 +97,9 @@ func (t *inbound) serveNext(first bool) error {
 		}
 	}
 	var payload []byte
-	if h.size > 0 {
-		payload = record.Alloc(h.size)
-		if _, err := io.ReadFull(t.in, payload); err != nil {
+	if size > 0 {
+		payload = record.Alloc(size)
+		if err := t.readPayload(&h, payload); err != nil {
 			return err
 		}
 	}
@@ -128,11 +131,11 @@ func (t *inbound) serveNext(first bool) error {
 func (t *inbound) read(upstream Upstream, id uint64, cost int64, p []byte, off int64) {
 	if now, ok := upstream.(nbd.NowReader); ok {
 		if done, err := now.ReadNow(p, off); done || err != nil {
-			t.hold(t.replyFrame(id, cost, p, err))
+			t.hold(t.dataFrame(id, cost, p, err))
 			return
 		}
 	}
-	t.wg.Go(func() { t.reply(id, cost, p, upstream.ReadAt(t.ctx, p, off)) })
+	t.wg.Go(func() { t.send(t.dataFrame(id, cost, p, upstream.ReadAt(t.ctx, p, off))) })
 }
 
 // hold queues a reply, so that one system call sends it together with the replies to the next requests. A large reply
@@ -220,6 +223,13 @@ func (t *inbound) begin(op op, args *arguments) (any, error) {
 // reply queues a reply. It never blocks.
 func (t *inbound) reply(id uint64, cost int64, payload []byte, err error) {
 	t.send(t.replyFrame(id, cost, payload, err))
+}
+
+// dataFrame returns the reply to a read.
+func (t *inbound) dataFrame(id uint64, cost int64, data []byte, err error) frame {
+	f := t.replyFrame(id, cost, data, err)
+	f.isData = err == nil
+	return f
 }
 
 func (t *inbound) replyFrame(id uint64, cost int64, payload []byte, err error) frame {

@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: a server that restarts. Does: saves a Disk, and reopens it in the next process. That is a failover like
-// any other, so the package's rules D1 to D8 hold across the restart. Goes to: failover.go.
+// any other, so the package's rules hold across the restart. Goes to: failover.go.
 
 const stateVersion = 1
 
@@ -30,7 +30,7 @@ var (
 
 // Suspendable implements nbd.Suspender. Only a client that cannot fail over to another server is suspended.
 func (d *Disk) Suspendable() bool {
-	return d.patient && (d.request.Export.Token == 0 || d.request.Export.Reconnects)
+	return d.patient && (d.request.Export.Token == 0 || d.request.Reconnects())
 }
 
 // Hurry implements nbd.Hurrier. It asks the member to exempt this client's requests from the volume's rate limits. It
@@ -67,13 +67,16 @@ func ParseState(text []byte) (s State, err error) {
 }
 
 // Resume reopens a suspended Disk. It waits for a member for as long as the volume exists.
-func (d *Door) Resume(ctx context.Context, s *State, c Client) (*Disk, error) {
-	disk := d.newDisk(ctx, s.Request, c, true)
+func (d *Door) Resume(ctx context.Context, s *State, c Client, origin Origin) (*Disk, error) {
+	disk := d.newDisk(ctx, s.Request, c, true, origin.on(&s.Layout))
 	d.join(disk, s.Layout, s.Trail)
 	l, err := disk.reconnect()
 	if err != nil {
 		disk.Close()
 		return nil, err
+	}
+	if disk.group.hasAttached() {
+		_ = disk.takeName(ctx, true) // never fails for a takeover
 	}
 	disk.start(l)
 	disk.stayAttached()

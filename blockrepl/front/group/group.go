@@ -16,8 +16,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -55,7 +57,7 @@ type Attempt struct {
 }
 
 // took reports whether this attempt took snapshot b. b may be nil.
-func (a *Attempt) took(b *client.Bookmark) bool { return b != nil && b.Time.UnixNano() == a.Time }
+func (a *Attempt) took(b *client.Snapshot) bool { return b != nil && b.Time.UnixNano() == a.Time }
 
 // CheckVolumes validates the list of a group's volumes.
 func CheckVolumes(volumes []string) error {
@@ -75,7 +77,7 @@ func CheckVolumes(volumes []string) error {
 
 // Take snapshots all volumes of a valid request at one instant, or none of them. It removes the snapshots of a failed
 // attempt even after ctx has ended.
-func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
+func (s *Service) Take(ctx context.Context, q *client.GroupSnapshotRequest) (client.GroupSnapshotReport, error) {
 	ids := map[string]record.VolumeID{} // the first attempt resolves the names to these ids
 	adminHold := q.Hold && pointintime.HoldsAsAdmin(ctx)
 	for began, pause := time.Now(), pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
@@ -100,7 +102,7 @@ func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (cli
 }
 
 // try runs one attempt. If it returns a *failure, no volume has a snapshot from this attempt.
-func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.GroupBookmarkReport, err error) {
+func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.GroupSnapshotReport, err error) {
 	checked := r.run(ctx, stepCheck, stepWait, r.Volumes)
 	for i, o := range checked {
 		if o.Snapshot != nil {
@@ -144,24 +146,24 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 		_ = s.watch(r.Attempt, true) // if the watch cannot start, the error below still says what to do
 		return none, &client.CommandError{Code: client.CodeTimeout,
 			Text: fmt.Sprintf("the group is incomplete: %s; snapshot %s may remain on %s", f.Text, r.Name, strings.Join(left, " ")),
-			Next: fmt.Sprintf("the servers remove it when they can; if it stays: blockrepl snapshot remove %s@%s", strings.Join(r.Volumes, "@"+r.Name+" "), r.Name)}
+			Next: fmt.Sprintf("the servers remove it when they can; if it stays: %v", finding.Run("snapshot remove", strings.Fields(strings.Join(r.Volumes, "@"+r.Name+" ")+"@"+r.Name)...))}
 	}
 	r.end(detached)
 	return none, f
 }
 
-func (r *round) report(outcomes []Outcome) client.GroupBookmarkReport {
-	report := client.GroupBookmarkReport{Name: r.Name}
+func (r *round) report(outcomes []Outcome) client.GroupSnapshotReport {
+	report := client.GroupSnapshotReport{Name: r.Name}
 	for _, o := range outcomes {
-		report.Bookmarks = append(report.Bookmarks, client.BookmarkReport{Volume: o.Volume, Bookmark: *o.Snapshot})
+		report.Snapshots = append(report.Snapshots, client.SnapshotReport{Volume: o.Volume, Snapshot: *o.Snapshot})
 		report.HeldSeconds = max(report.HeldSeconds, o.Frozen.Seconds())
 	}
 	return report
 }
 
 // Remove removes a snapshot from those volumes of a valid request that have it.
-func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
-	report := client.GroupBookmarkReport{Name: q.Name}
+func (s *Service) Remove(ctx context.Context, q *client.GroupSnapshotRequest) (client.GroupSnapshotReport, error) {
+	report := client.GroupSnapshotReport{Name: q.Name}
 	ids := map[string]record.VolumeID{}
 	masters := map[string]record.ServerID{}
 	for _, name := range q.Volumes { // locate all volumes first, so that a mistyped name does not pass for a volume without the snapshot
@@ -171,17 +173,16 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 		}
 		masters[name] = master
 	}
-	if q.UnlessHeld {
-		if err := s.checkNoneHeld(ctx, q, ids, masters); err != nil {
-			return report, err
-		}
+	if err := s.checkNoneHeld(ctx, q, ids, masters); err != nil {
+		return report, err
 	}
+	removal := client.SnapshotRequest{Name: q.Name, Remove: true, AsPlatform: q.AsPlatform, UnlessHeld: !q.AsPlatform || !snapshot.AlwaysHeld(q.Name), DryRun: q.DryRun}
 	var failures []string
 	outcome := replica.ErrRefused
 	for _, name := range q.Volumes {
-		one, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], client.BookmarkRequest{Name: q.Name, Remove: true, UnlessHeld: q.UnlessHeld, DryRun: q.DryRun})
+		one, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], removal)
 		if e, ok := errors.AsType[*client.CommandError](err); err == nil {
-			report.Bookmarks = append(report.Bookmarks, one)
+			report.Snapshots = append(report.Snapshots, one)
 		} else if !ok || e.Code != client.CodeNotFound {
 			failures = append(failures, fmt.Sprintf("volume %s: %v", name, err))
 			if !client.IsRefusal(err) || client.CauseOf(err) == client.CauseUnclassified {
@@ -189,29 +190,30 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 			}
 		}
 	}
-	if len(report.Bookmarks) > 0 && !q.DryRun && errors.Is(outcome, replica.ErrRefused) {
+	if len(report.Snapshots) > 0 && !q.DryRun && errors.Is(outcome, replica.ErrRefused) {
 		outcome = replica.ErrIncomplete
 	}
 	switch {
 	case len(failures) > 0:
 		return report, fmt.Errorf("%w: snapshot %s may remain; repeat the command: %s", outcome, q.Name, strings.Join(failures, "; "))
-	case len(report.Bookmarks) == 0:
+	case len(report.Snapshots) == 0:
 		return report, fmt.Errorf("%w: none of the volumes has a snapshot %q", server.ErrNotFound, q.Name)
 	}
 	return report, nil
 }
 
 // checkNoneHeld refuses to remove a group of which any snapshot is held, so that the group stays whole.
-func (s *Service) checkNoneHeld(ctx context.Context, q *client.GroupBookmarkRequest, ids map[string]record.VolumeID, masters map[string]record.ServerID) error {
+func (s *Service) checkNoneHeld(ctx context.Context, q *client.GroupSnapshotRequest, ids map[string]record.VolumeID, masters map[string]record.ServerID) error {
 	var held, steps []string
 	for _, name := range q.Volumes {
-		plan, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: true})
-		if e, ok := errors.AsType[*client.CommandError](err); err != nil && (!ok || e.Code != client.CodeNotFound) {
+		plan, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], client.SnapshotRequest{Name: q.Name, Remove: true, AsPlatform: q.AsPlatform, DryRun: true})
+		refused := client.CauseOf(err) == client.CauseHeld
+		if e, ok := errors.AsType[*client.CommandError](err); err != nil && !refused && (!ok || e.Code != client.CodeNotFound) {
 			return fmt.Errorf("volume %s: %w", name, err)
 		}
-		if plan.Bookmark.Held {
+		if refused || Protects(&plan.Snapshot, q.AsPlatform) { // a master of 0.6.0 does not refuse by itself
 			held = append(held, name)
-			steps = append(steps, "blockrepl snapshot release "+name+"@"+q.Name)
+			steps = append(steps, finding.Run("snapshot release", name+"@"+q.Name).Text)
 		}
 	}
 	if len(held) == 0 {
@@ -219,4 +221,10 @@ func (s *Service) checkNoneHeld(ctx context.Context, q *client.GroupBookmarkRequ
 	}
 	kind := fault.Kind{Cause: client.CauseHeld, Next: "if nobody needs it, release it first: " + strings.Join(steps, "; ")}
 	return kind.New(fmt.Sprintf("snapshot %s of %s is held", q.Name, strings.Join(held, " ")))
+}
+
+// Protects reports whether a hold forbids the removal of b. Kubernetes and Proxmox may remove their own snapshots, which are
+// always held, unless an admin holds them too.
+func Protects(b *client.Snapshot, asPlatform bool) bool {
+	return b.Held && (b.AdminHeld || !asPlatform || !snapshot.AlwaysHeld(b.Name))
 }

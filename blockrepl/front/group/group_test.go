@@ -12,10 +12,10 @@ func TestGroupSnapshotFollowsAVolumeWhoseNameIsReused(t *testing.T) {
 		c.Start(0)
 		c.Must(c.Operator(0).Create(t.Context(), "log", client.CreateRequest{SizeBytes: c.Volume.Size, Servers: []string{"a"}}))
 		c.Before("check", func() { c.PassName("log", "a") })
-		c.Must(c.Operator(0).GroupBookmark(t.Context(), client.GroupBookmarkRequest{Name: "x", Volumes: []string{"vol0", "log"}}))
+		c.Must(c.Operator(0).GroupSnapshot(t.Context(), client.GroupSnapshotRequest{Name: "x", Volumes: []string{"vol0", "log"}}))
 		for name, want := range map[string]int{"vol0": 1, "moved": 1, "log": 0} {
-			if list, err := c.Operator(0).Bookmarks(t.Context(), name); len(list.Bookmarks) != want || err != nil {
-				t.Errorf("%s has snapshots %v (%v), want %d", name, list.Bookmarks, err, want)
+			if list, err := c.Operator(0).Snapshots(t.Context(), name); len(list.Snapshots) != want || err != nil {
+				t.Errorf("%s has snapshots %v (%v), want %d", name, list.Snapshots, err, want)
 			}
 		}
 	})

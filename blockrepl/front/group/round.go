@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -28,7 +29,7 @@ type failure struct {
 	Code      string       `json:"code,omitempty"` // a client.CommandError.Code; "" means client.CodeRefused
 	Transient bool         `json:"transient,omitempty"`
 	OverQuota bool         `json:"over_quota,omitempty"`
-	Cause     client.Cause `json:"cause,omitempty"` // "" if the other fields tell it, or if the server runs release 0.5.0
+	Cause     client.Cause `json:"cause,omitempty"` // "" if the other fields tell it
 }
 
 func (f *failure) Error() string { return f.Text }
@@ -49,7 +50,7 @@ func (f *failure) cause() client.Cause {
 
 // transient returns a failure that may be over at the next attempt.
 func transient(volume string, err error) *failure {
-	return &failure{Text: fmt.Sprintf("volume %s: %v", volume, err), Next: "see `blockrepl status " + volume + "`, then try again", Transient: true}
+	return &failure{Text: fmt.Sprintf("volume %s: %v", volume, err), Next: "see `" + finding.Run("status", volume).Text + "`, then try again", Transient: true}
 }
 
 // worstFailure returns the first permanent failure, or else the first transient one, or nil.

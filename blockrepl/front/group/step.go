@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -49,8 +51,8 @@ type Step struct {
 type Outcome struct {
 	Volume   string           `json:"-"`
 	Failure  *failure         `json:"failure,omitempty"`
-	Snapshot *client.Bookmark `json:"bookmark,omitempty"` // after check: an existing snapshot of that name; after take: the new snapshot
-	Plan     *client.Bookmark `json:"plan,omitempty"`     // after check: the snapshot that would be taken now
+	Snapshot *client.Snapshot `json:"bookmark,omitempty"` // after check: an existing snapshot of that name; after take: the new snapshot
+	Plan     *client.Snapshot `json:"plan,omitempty"`     // after check: the snapshot that would be taken now
 	Frozen   time.Duration    `json:"frozen,omitempty"`   // after take: how long writes waited
 	// NeedsGrant is set after check if the volume's project has a quota of snapshots.
 	NeedsGrant bool `json:"needs_grant,omitempty"`
@@ -171,11 +173,11 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 		return Outcome{}, err
 	}
 	list := v.PointInTime().AllSnapshots(ctx)
-	if err := pointintime.CheckRoom(list); err != nil {
+	if err := cmp.Or(v.CheckNoSplit(), pointintime.CheckRoom(list), v.PointInTime().CheckSpace(list)); err != nil {
 		return Outcome{}, &failure{Text: err.Error()}
 	}
 	status, err := v.StatusSoon(ctx)
-	plan := &client.Bookmark{Name: a.Name, Seq: uint64(v.State().Committed), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold, AdminHeld: a.AdminHold}
+	plan := &client.Snapshot{Name: a.Name, Seq: uint64(v.State().Committed), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold, AdminHeld: a.AdminHold}
 	plan.Servers = roster.Strings(roster.IDs(status.Config.InSync))
 	return Outcome{Snapshot: a.find(pointintime.WithMissing(list)), Plan: plan}, err
 }
@@ -190,8 +192,8 @@ func checkSettled(ctx context.Context, v *volume.Volume) error {
 
 // find returns the newest snapshot with the attempt's name, or nil. The list may have an older snapshot of that name
 // too, from a lagging server.
-func (a *Attempt) find(list client.BookmarkList) *client.Bookmark {
-	for _, b := range slices.Backward(list.Bookmarks) {
+func (a *Attempt) find(list client.VolumeSnapshots) *client.Snapshot {
+	for _, b := range slices.Backward(list.Snapshots) {
 		if b.Name == a.Name {
 			return &b
 		}
@@ -227,7 +229,7 @@ func (a *Attempt) take(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if b := a.find(list); a.took(b) {
 		return Outcome{Snapshot: b, Frozen: res.Frozen}, nil
 	}
-	return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: no server could keep snapshot %s", v.Name(), a.Name), Next: "see `blockrepl events " + v.Name() + "`"}
+	return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: no server could keep snapshot %s", v.Name(), a.Name), Next: "see `" + finding.Run("events", v.Name()).Text + "`"}
 }
 
 // undo removes the attempt's snapshot from v. It ends the freeze first, so that a delayed step "take" cannot create the
@@ -260,10 +262,10 @@ func checkConsistent(v *volume.Volume) error {
 	if v.PendingRollback() == nil {
 		return nil
 	}
-	return &failure{Text: fmt.Sprintf("volume %s is going back to an earlier state", v.Name()), Next: "try again when the rollback has finished: blockrepl status " + v.Name()}
+	return &failure{Text: fmt.Sprintf("volume %s is going back to an earlier state", v.Name()), Next: "try again when the rollback has finished: " + finding.Run("status", v.Name()).Text}
 }
 
-func exists(volume string, b *client.Bookmark) *failure {
+func exists(volume string, b *client.Snapshot) *failure {
 	return &failure{Cause: client.CauseExists, Text: fmt.Sprintf("volume %s has a snapshot %q of %s", volume, b.Name, client.FormatTime(b.Time)),
-		Next: fmt.Sprintf("choose another name, or if you no longer need that snapshot: blockrepl snapshot remove %s@%s", volume, b.Name)}
+		Next: fmt.Sprintf("choose another name, or if you no longer need that snapshot: %v", finding.Run("snapshot remove", volume+"@"+b.Name))}
 }

@@ -70,7 +70,7 @@ func (s *Service) unwatch(key watchKey) {
 
 func (s *Service) runWatch(ctx context.Context, r *round, key watchKey, ended <-chan struct{}) {
 	defer s.unwatch(key)
-	log := s.log.With("bookmark", r.Name, "volumes", strings.Join(r.Volumes, " "))
+	log := s.log.With("snapshot", r.Name, "volumes", strings.Join(r.Volumes, " "))
 	unknown := r.Volumes
 	incomplete := key.failed
 	tick := time.NewTicker(watchEvery)

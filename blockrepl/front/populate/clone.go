@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -99,9 +100,6 @@ type CloneSource struct {
 	Name   string
 	ID     record.VolumeID // zero: go by the name
 	Server string          // the server that creates the partial volume; "" means any
-	// Replace is set if the clone may replace an existing partial volume, because the caller does not expect the clone
-	// to keep that volume's uuid.
-	Replace bool
 }
 
 // clone is one run of Clone.
@@ -123,7 +121,7 @@ type clone struct {
 // *client.CloneError. Earlier errors have that type if the source is lost or the partial volume is unreachable.
 func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c := &clone{s: s}
-	q.Local = from.Replace || !s.exists(ctx, q.To+client.PartialSuffix)
+	q.Local = true
 	if err := c.createPartial(ctx, from, q); err != nil || q.DryRun {
 		return c.CloneReport, err
 	}
@@ -142,29 +140,29 @@ func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneReq
 // run makes one attempt at the clone: it reserves the partial volume for a new job, copies the snapshot, and gives the
 // clone its name.
 func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
-	c.noMajority = q.Force || q.NoMajority
-	job, end := c.s.StartJob(ctx, writers.JobClone, c.sourceID, c.Bookmark.Seq, q.At)
+	c.noMajority = q.NoMajority
+	job, end := c.s.StartJob(ctx, writers.JobClone, c.sourceID, c.Snapshot.Seq, q.At)
 	defer end()
 	copied, err := c.reserve(ctx, job)
 	if err != nil {
 		return c.CloneReport, err
 	}
-	work := c.s.server.Host().Jobs.Begin("clone", c.Bookmark.SizeBytes)
+	work := c.s.server.Host().Jobs.Begin("clone", c.Snapshot.SizeBytes)
 	defer work.End()
 	work.About(c.Volume, "of "+c.Source)
 	report := func(done int64) {
 		work.Reach(done)
-		progress(c.CloneReport, client.WorkStatus{What: "clone", DoneBytes: done, TotalBytes: c.Bookmark.SizeBytes, LeftSeconds: work.Report().LeftSeconds})
+		progress(c.CloneReport, client.WorkStatus{What: "clone", DoneBytes: done, TotalBytes: c.Snapshot.SizeBytes, LeftSeconds: work.Report().LeftSeconds})
 	}
 	report(0)
 	if !copied && q.Local && c.roster != nil {
 		var made bool
-		if made, err = c.fromStagingImages(ctx, q.Force || q.IgnoreSpace, report); made {
+		if made, err = c.fromStagingImages(ctx, q.IgnoreSpace, report); made {
 			return c.CloneReport, c.finishStaged(ctx, q)
 		}
 	}
 	if !copied && err == nil {
-		err = c.fill(ctx, q.Force || q.IgnoreSpace, report)
+		err = c.fill(ctx, q.IgnoreSpace, report)
 	}
 	if err == nil {
 		err = c.setOptions(ctx, q)
@@ -187,6 +185,9 @@ func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.Cl
 	if from.Server != "" {
 		if to, err = record.ParseServerID(from.Server); err != nil {
 			return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+		if to != c.s.server.ID() && !c.s.server.Host().Links.Knows(to) {
+			return fmt.Errorf("%w: server %s knows no server %s in the cluster", replica.ErrRefused, c.s.server.ID(), to)
 		}
 	}
 	c.CloneReport, err = createPartialStep.On(from.Name, from.ID).Command(ctx, c.s.server.Relay, to, q)
@@ -216,7 +217,7 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 			servers = append(servers, id.String())
 		}
 	}
-	q := ReserveRequest{Job: job, Name: c.Partial, SizeBytes: c.Bookmark.SizeBytes}
+	q := ReserveRequest{Job: job, Name: c.Partial, SizeBytes: c.Snapshot.SizeBytes}
 	var failure, absence error
 	for _, server := range servers {
 		r, err := call(ctx, c, reserveStep, server, q)
@@ -285,7 +286,7 @@ func (c *clone) finishStaged(ctx context.Context, q *client.CloneRequest) error 
 }
 
 func (c *clone) rename(ctx context.Context) error {
-	_, err := call(ctx, c, server.RenameRoute, c.s.holder(ctx, c.Partial, c.partialID).String(), client.RenameRequest{To: c.Volume, Force: c.noMajority})
+	_, err := call(ctx, c, server.RenameRoute, c.s.holder(ctx, c.Partial, c.partialID).String(), client.RenameRequest{To: c.Volume, NoMajority: c.noMajority})
 	return err
 }
 

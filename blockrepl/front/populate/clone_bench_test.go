@@ -43,7 +43,7 @@ func BenchmarkClone(b *testing.B) {
 			b.Error(err)
 		}
 	}
-	must(admin.Bookmark(b.Context(), "src", client.BookmarkRequest{Name: "gold"}))
+	must(admin.Snapshot(b.Context(), "src", client.SnapshotRequest{Name: "gold"}))
 	before, _ := datadir.OSFiles{}.Free(*benchDir)
 	stop, longest := useSource(b, conn)
 	n := 0

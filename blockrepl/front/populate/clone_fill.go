@@ -9,7 +9,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -31,8 +30,8 @@ func (c *clone) fill(ctx context.Context, ignoreSpace bool, progress func(done i
 		return err
 	}
 	defer release()
-	total := c.Bookmark.SizeBytes
-	q := client.FillRequest{Source: c.Source, Seq: c.Bookmark.Seq, Servers: c.Bookmark.Servers, Job: c.job}
+	total := c.Snapshot.SizeBytes
+	q := client.FillRequest{Source: c.Source, Seq: c.Snapshot.Seq, Servers: c.Snapshot.Servers, Job: c.job}
 	for i, failures := 0, 0; q.Offset < total; {
 		part, err := call(ctx, c, fillStep, c.Servers[i], q)
 		if err == nil && (part.Next <= q.Offset || part.Next > total) {
@@ -70,7 +69,7 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 	if q.Offset < 0 || q.Offset >= size {
 		return r, fmt.Errorf("%w: offset %d of %d bytes", server.ErrBadRequest, q.Offset, size)
 	}
-	job, err := s.jobOf(ctx, v, table, &q)
+	job, err := OwnedBy(v, table, q.Job)
 	if err != nil || job.Done { // a job that is Done is asked again if the reply to its last request was lost
 		return client.FillReport{Next: size}, err
 	}
@@ -87,33 +86,13 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 	if err = cmp.Or(err, conn.Close()); err != nil {
 		return r, err
 	}
-	if r.Next == size && q.Job != "" {
+	if r.Next == size {
 		return r, Complete(ctx, v, q.Job)
 	}
 	if table, err = v.Writers(ctx); err == nil {
-		_, err = s.jobOf(ctx, v, table, &q)
-	}
-	if r.Next == size {
-		v.AwaitRelease(ctx)
+		_, err = OwnedBy(v, table, q.Job)
 	}
 	return r, err
-}
-
-// jobOf returns the clone job that a fill request belongs to, provided that this job may write to v. An external
-// program that requests the steps itself sends no job id, and names the source volume instead.
-func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table WriterGenerations, q *client.FillRequest) (*Job, error) {
-	if q.Job != "" {
-		return OwnedBy(v, table, q.Job)
-	}
-	source, err := s.locate(ctx, q.Source, "")
-	if err != nil {
-		return nil, err
-	}
-	if !s.server.Scope(ctx).HasVolume(q.Source, source.ID) { // the volume has left the sender's projects since the access check
-		return nil, fmt.Errorf("%w: there is no volume %q", server.ErrNotFound, q.Source)
-	}
-	j := s.describeJob(writers.JobClone, source.ID, q.Seq, "")
-	return &j, s.Admit(ctx, v, table, &j)
 }
 
 // openSource opens the state of the source volume that job j copies.
@@ -124,7 +103,7 @@ func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest)
 	} else if err != nil {
 		return nil, err
 	}
-	return s.server.BorrowSnapshot(ctx, source.Name, j.Source, client.Bookmark{Seq: j.Seq, Servers: q.Servers})
+	return s.server.BorrowSnapshot(ctx, source.Name, j.Source, client.Snapshot{Seq: j.Seq, Servers: q.Servers})
 }
 
 // fillPart copies old content to conn for partTime, starting at offset off. It returns the offset that it has reached.

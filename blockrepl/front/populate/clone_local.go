@@ -53,8 +53,7 @@ type StageRequest struct {
 	Drop bool   `json:"drop,omitempty"` // delete the staging image instead of advancing it
 }
 
-// FetchStagingImageRequest is the request of fetchStagingImageStep. Fetching is a separate step, because a server of
-// release 0.4.0 would ignore a new field of StageRequest, and would copy its own state of the source instead.
+// FetchStagingImageRequest is the request of fetchStagingImageStep.
 type FetchStagingImageRequest struct {
 	Job     string   `json:"job"`
 	Name    string   `json:"name"`    // the clone's name
@@ -159,7 +158,7 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	t := newTally(c.roster, c.Bookmark.SizeBytes)
+	t := newTally(c.roster, c.Snapshot.SizeBytes)
 	c.cramped = nil
 	updates := make(chan stageResult)
 	fetching := map[record.ServerID]time.Time{} // when each server that is still fetching the snapshot last made progress
@@ -215,7 +214,7 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 // fetches reports whether a server lacks the snapshot, and so must fetch it from another server. That server's own copy
 // of the source is of no use: it may differ, or have the snapshot's record number on the other side of a split brain.
 func (c *clone) fetches(id record.ServerID) bool {
-	return !slices.Contains(c.Bookmark.Servers, id.String())
+	return !slices.Contains(c.Snapshot.Servers, id.String())
 }
 
 // needsStagingImageOf reports whether the clone must wait for the staging image of server id, because id is to be the
@@ -237,7 +236,7 @@ func anyAdvances(advancedAt map[record.ServerID]time.Time) bool {
 // stageSome has a server work on its staging image for partTime.
 func (c *clone) stageSome(ctx context.Context, id record.ServerID) (client.FillReport, error) {
 	if c.fetches(id) {
-		return call(ctx, c, fetchStagingImageStep, id.String(), FetchStagingImageRequest{Job: c.job, Name: c.Volume, Source: c.Source, Servers: c.Bookmark.Servers})
+		return call(ctx, c, fetchStagingImageStep, id.String(), FetchStagingImageRequest{Job: c.job, Name: c.Volume, Source: c.Source, Servers: c.Snapshot.Servers})
 	}
 	return call(ctx, c, stageStep, id.String(), StageRequest{Job: c.job, Name: c.Volume})
 }
@@ -245,7 +244,7 @@ func (c *clone) stageSome(ctx context.Context, id record.ServerID) (client.FillR
 // stageAt advances the staging image of server id until it is complete or has failed, and reports the progress after
 // each call.
 func (c *clone) stageAt(ctx context.Context, id record.ServerID, updates chan<- stageResult) {
-	for n := (stageResult{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
+	for n := (stageResult{server: id}); n.err == nil && n.done < c.Snapshot.SizeBytes; {
 		r, err := c.stageSome(ctx, id)
 		n.done = r.Next
 		n.err = err
@@ -353,7 +352,7 @@ func (s *Service) FetchStagingImage(ctx context.Context, v *volume.Volume, q Fet
 	if err != nil {
 		return r, err
 	}
-	snapshot := client.Bookmark{Seq: job.Seq, SizeBytes: v.State().Size, Servers: q.Servers}
+	snapshot := client.Snapshot{Seq: job.Seq, SizeBytes: v.State().Size, Servers: q.Servers}
 	old, err := pointintime.OpenRemote(ctx, s.server.ID(), s.server.Relay, q.Source, job.Source, snapshot)
 	if err != nil {
 		return r, err
@@ -386,7 +385,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 		return r, err
 	}
 	st := &status.Config
-	o := volume.Options{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
+	o := volume.Options{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.ChosenPolicy(), Keep: st.Keep,
 		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen(), Replaces: v.UUID()}}
 	if job.Kind == writers.JobClone { // a restored volume has its origin in q.Settings instead
 		o.Template.Began = clonedFrom(job.Source, job.Seq)
@@ -414,7 +413,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 // deletePartial removes a partial volume for good. If that fails, sweepPartial tries again.
 func (s *Service) deletePartial(ctx context.Context, v *volume.Volume) {
 	remove := func(name string, id record.VolumeID) error {
-		_, err := server.RemoveRoute.On(name, id).Command(ctx, s.server.Relay, s.server.ID(), client.RemoveRequest{Force: true})
+		_, err := server.RemoveRoute.On(name, id).Command(ctx, s.server.Relay, s.server.ID(), client.RemoveRequest{Disconnect: true, NoMajority: true, AcceptLoss: true})
 		return err
 	}
 	e := datadir.Entry{Name: v.Name(), UUID: v.UUID()}

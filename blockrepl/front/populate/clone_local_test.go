@@ -35,7 +35,7 @@ func withSource(t *testing.T, n int, f func(t *testing.T, c *servertest.Cluster,
 		for _, off := range []int{0, len(want) - 300<<10} {
 			cl.Write(int64(off), want[off:][:copy(want[off:], servertest.Noise(r, 300<<10))])
 		}
-		c.Must(c.Operator(0).Bookmark(t.Context(), "src", client.BookmarkRequest{Name: "gold"}))
+		c.Must(c.Operator(0).Snapshot(t.Context(), "src", client.SnapshotRequest{Name: "gold"}))
 		for range 30 {
 			cl.Write(512*r.Int64N(int64(len(want))/512-20), servertest.Noise(r, 512*(1+r.IntN(20))))
 		}
@@ -89,7 +89,7 @@ func refuse(c *servertest.Cluster, i int, step string, late bool) {
 
 func TestServersCloneFromTheirOwnCopies(t *testing.T) {
 	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
-		c.Must(c.Operator(0).Set(t.Context(), "src", client.SetRequest{ScrubEverySeconds: new(int64(3600)), Bookmarks: new("daily:7")}))
+		c.Must(c.Operator(0).Set(t.Context(), "src", client.SetRequest{ScrubEverySeconds: new(int64(3600)), Snapshots: new("daily:7")}))
 		c.Must(c.Operator(0).Set(t.Context(), "src", client.SetRequest{Label: new("shop/db"), Origin: new("1f")})) // not inherited
 		r := cloneGold(c, t.Context(), client.CloneRequest{To: "test"})
 		wantClone(c, "test", want, 0, 1, 2)
@@ -98,10 +98,10 @@ func TestServersCloneFromTheirOwnCopies(t *testing.T) {
 		if err != nil || status.Last != 1 || len(status.Config.InSync) != 3 || r.State != "" || r.UUID != v.UUID().String() {
 			t.Errorf("the clone has %d records and %v in sync, and is reported as %+v: %v", status.Last, status.Config.InSync, r, err)
 		}
-		if st := &status.Config; st.HealAfter != 2*time.Hour || st.Settings != "scrub_every=1h0m0s" || st.OnDegraded != roster.Majority {
+		if st := &status.Config; st.HealAfter != 2*time.Hour || st.Settings != "default_policy=majority scrub_every=1h0m0s" || st.OnDegraded != roster.Majority {
 			t.Errorf("the clone has the options %+v and %+v", st.Options, st.Placement)
 		}
-		c.Must(c.Operator(0).Remove(t.Context(), "src", client.RemoveRequest{Force: true}))
+		c.Must(c.Operator(0).Remove(t.Context(), "src", client.RemoveRequest{Disconnect: true, NoMajority: true}))
 		for i := range 3 {
 			c.Kill(i)
 		}
@@ -151,7 +151,7 @@ func TestRotOfTheSourceStaysVisibleInTheClone(t *testing.T) {
 		cl := c.ConnectTo(0, "one")
 		cl.Write(8192, want[:8192])
 		cl.Close()
-		c.Must(c.Operator(0).Bookmark(t.Context(), "one", client.BookmarkRequest{Name: "gold"}))
+		c.Must(c.Operator(0).Snapshot(t.Context(), "one", client.SnapshotRequest{Name: "gold"}))
 		f, err := os.OpenFile(c.Servers[0].Volume("one").Local().Image, os.O_WRONLY, 0)
 		c.Must(nil, err)
 		c.Must(f.WriteAt([]byte("rotten"), 8192))

@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -51,10 +53,13 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 	if err != nil {
 		return r, fmt.Errorf("%w: %w", server.ErrNotFound, err)
 	}
-	r.Bookmark = back.Bookmark
+	r.Snapshot = back.Snapshot
 	back.Close()
-	if !s.mayClone(ctx, v, r.Bookmark.Seq) {
+	if !s.mayClone(ctx, v, r.Snapshot.Seq) {
 		return client.CloneReport{}, fmt.Errorf("%w: the snapshot %.80q is neither in your projects nor published to them", server.ErrNotFound, q.At)
+	}
+	if err := r.Snapshot.CheckShown(q.At, q.AtSeq); err != nil {
+		return r, err
 	}
 	r.HistorySeconds = historyOf(ctx, v, q.HistorySeconds)
 	if err := s.server.Lifecycle().Available(ctx, q.To); err != nil {
@@ -64,7 +69,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 		return r, fmt.Errorf("%w: server %v has %s", server.ErrExists, at, q.To)
 	}
 	if at, err := s.locate(ctx, r.Partial, ""); err == nil {
-		job := s.describeJob(writers.JobClone, v.UUID(), r.Bookmark.Seq, q.At)
+		job := s.describeJob(writers.JobClone, v.UUID(), r.Snapshot.Seq, q.At)
 		return r, s.findPartial(ctx, &at, &job, &r)
 	}
 	return r, s.newPartial(ctx, v, &q, given, &r)
@@ -96,7 +101,7 @@ func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *
 	if copies := CopiesOf(&status); len(copies) > 0 {
 		r.Servers = copies
 	}
-	if err := checkPartial(p, r.Partial, r.Bookmark.SizeBytes); err != nil {
+	if err := checkPartial(p, r.Partial, r.Snapshot.SizeBytes); err != nil {
 		return err
 	}
 	table, err := p.Writers(ctx)
@@ -159,9 +164,9 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 		return err
 	}
 	o.Name = r.Partial
-	o.Size = r.Bookmark.SizeBytes
-	o.NoMajority = q.Force || q.NoMajority
-	o.Template.Began = clonedFrom(v.UUID(), r.Bookmark.Seq)
+	o.Size = r.Snapshot.SizeBytes
+	o.NoMajority = q.NoMajority
+	o.Template.Began = clonedFrom(v.UUID(), r.Snapshot.Seq)
 	if q.Local {
 		o.Template.Source = v.UUID()
 	}
@@ -183,7 +188,7 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	if q.DryRun {
 		create = s.server.PlanVolume
 	}
-	o, err = create(ctx, o, q.Force || q.IgnoreSpace)
+	o, err = create(ctx, o, q.IgnoreSpace)
 	r.Warning = o.Warning
 	r.UUID, r.Servers, r.Degraded = o.UUID.String(), roster.Strings(slices.Concat(o.Servers, o.Async)), client.DegradedBy(roster.Strings(roster.IDs(o.Absent)))
 	return err
@@ -196,7 +201,7 @@ func clonedFrom(source record.VolumeID, number uint64) terms.Event {
 // inherited returns the options that a clone takes from its source: all but the source's names and its schedule of
 // snapshots.
 func inherited(source *wire.State, placedAnew bool) volume.Options {
-	o := volume.Options{OnDegraded: source.OnDegraded, Keep: source.Keep, Shared: source.Shared, Placement: source.Placement}
+	o := volume.Options{OnDegraded: source.ChosenPolicy(), Keep: source.Keep, Shared: source.Shared, Placement: source.Placement}
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, volume.NoHealing)
 	o.Template.Settings = source.Settings.Chosen().Apply(roster.KeySnapshots + "=")
 	if o.OnDegraded == roster.Majority {
@@ -230,7 +235,7 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 			o.Async = slices.DeleteFunc(slices.DeleteFunc(o.Async, draining), closed)
 		}
 		var plan volume.Options
-		if plan, err = s.server.PlanVolume(ctx, o, q.Force || q.IgnoreSpace); err == nil {
+		if plan, err = s.server.PlanVolume(ctx, o, q.IgnoreSpace); err == nil {
 			o.Servers = plan.Servers
 			o.Witnesses = plan.Witnesses
 		} else if !o.Near || slices.ContainsFunc(slices.Concat(o.Servers, o.Witnesses), closed) {
@@ -240,7 +245,7 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 	}
 	all := o.All()
 	if i := slices.IndexFunc(all, draining); i >= 0 {
-		return o, cmp.Or(err, fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, all[i]))
+		return o, cmp.Or(err, finding.Errorf("%w: server %s is being drained; first type `%v`", replica.ErrRefused, all[i], finding.Run("server undrain", all[i].String())))
 	}
 	return o, nil
 }
@@ -285,10 +290,10 @@ func (s *Service) Reserve(ctx context.Context, v *volume.Volume, q ReserveReques
 func checkPartial(v *volume.Volume, name string, sizeBytes int64) error {
 	switch {
 	case v.Name() != name:
-		return fmt.Errorf("%w: %s has just been renamed to %s; see `blockrepl volume list`, then try again", replica.ErrRefused, name, v.Name())
+		return finding.Errorf("%w: %s has just been renamed to %s; see `%v`, then try again", replica.ErrRefused, name, v.Name(), finding.Run("volume list"))
 	case v.State().Size != sizeBytes:
-		return fmt.Errorf("%w: %s has %d bytes, and this clone needs %d; choose another name; or, if nobody will finish it: blockrepl volume remove %[2]s",
-			server.ErrExists, name, v.State().Size, sizeBytes)
+		return finding.Errorf("%w: %s has %s, and this clone needs %s; choose another name; or, if nobody will finish it: %v",
+			server.ErrExists, name, units.Bytes(v.State().Size), units.Bytes(sizeBytes), finding.Run("volume remove", name))
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ func TestCloneStopsIfOtherWorkHasTakenItsSpace(t *testing.T) {
 					c.Must(s.Healer().Reservations.Take("other", reservation.SpaceRequest{On: disks.Data, Request: placement.Request{Bytes: 1 << 60}}))
 				}
 			})
-			q := client.CloneRequest{At: "gold", To: "test", Force: force}
+			q := client.CloneRequest{At: "gold", To: "test", IgnoreSpace: force, NoMajority: force}
 			if !force {
 				if _, err := c.Operator(0).Clone(t.Context(), "src", q, nil); err == nil || !strings.Contains(err.Error(), "disk data lacks") {
 					t.Fatalf("got %v, want a lack of space", err)

@@ -67,7 +67,6 @@ func TestCloneWaitsForAServerThatFetchesUnlessItHangs(t *testing.T) {
 	})
 }
 
-// A server of 0.4.0 cannot fetch a draft.
 func TestCloneOnAServerThatCannotFetchGoesThroughTheJournal(t *testing.T) {
 	withSource(t, 4, func(t *testing.T, c *servertest.Cluster, want []byte) {
 		refuse(c, 3, "/fetch-draft", false)

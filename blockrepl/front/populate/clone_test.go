@@ -14,31 +14,56 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// cloneTo fills the partial clone of a snapshot by way of server i, from the beginning. It reserves nothing.
+// cloneTo reserves and fills the partial clone of a snapshot by way of server i, and does not rename it.
 func cloneTo(c *servertest.Cluster, i int, at, to string) (client.CloneReport, error) {
-	r, err := populate.New(c.Servers[i]).CreatePartial(c.T.Context(), c.Vol(i), client.CloneRequest{At: at, To: to})
+	ctx, s := c.T.Context(), populate.New(c.Servers[i])
+	r, err := s.CreatePartial(ctx, c.Vol(i), client.CloneRequest{At: at, To: to})
 	if err != nil {
 		return r, err
 	}
-	servers := r.Bookmark.Servers
+	partial := c.Servers[i].Volume(r.Partial)
+	job, end := s.StartJob(ctx, writers.JobClone, c.Vol(i).UUID(), r.Snapshot.Seq, at)
+	defer end()
+	if _, err := s.Reserve(ctx, partial, populate.ReserveRequest{Job: job, Name: r.Partial, SizeBytes: r.Snapshot.SizeBytes}); err != nil {
+		return r, err
+	}
+	servers := r.Snapshot.Servers
 	if i == 2 { // it asks another one, as it would if it did not have the volume
 		servers = servers[:1]
 	}
-	for off := int64(0); off < r.Bookmark.SizeBytes; {
-		part, err := populate.New(c.Servers[i]).Fill(c.T.Context(), c.Servers[i].Volume(r.Partial), client.FillRequest{Source: r.Source, Seq: r.Bookmark.Seq, Servers: servers, Offset: off})
+	for off := int64(0); off < r.Snapshot.SizeBytes; {
+		part, err := s.Fill(ctx, partial, client.FillRequest{Job: job.ID, Source: r.Source, Seq: r.Snapshot.Seq, Servers: servers, Offset: off})
 		if err != nil {
 			return r, err
 		}
 		off = part.Next
 	}
 	return r, nil
+}
+
+// leavePartial creates the partial clone of a snapshot by way of server i, with the content that an earlier try has left.
+func leavePartial(c *servertest.Cluster, i int, at, to string, left []byte) {
+	ctx := c.T.Context()
+	r, err := populate.New(c.Servers[i]).CreatePartial(ctx, c.Vol(i), client.CloneRequest{At: at, To: to})
+	c.Must(r, err)
+	partial := c.Servers[i].Volume(r.Partial)
+	conn, err := partial.ConnectSelf(ctx, volume.InitIdentity)
+	c.Must(conn, err)
+	content := populate.NewContent(ctx, conn)
+	for off := 0; off < len(left); off += 1 << 20 {
+		c.Must(nil, content.Write(left[off:][:1<<20], int64(off)))
+	}
+	c.Must(nil, errors.Join(content.Flush(), conn.Close()))
+	partial.AwaitRelease(ctx)
 }
 
 // The clone gets its name only once it equals the snapshot, whatever an earlier try has left.
@@ -61,14 +86,15 @@ func TestCloneMatchesItsSnapshot(t *testing.T) {
 		spoilVolume(c, r, second)
 
 		for i, try := range []struct {
-			at   string
-			want []byte
-		}{{"first", first}, {"second", second}, {"first", first}} {
-			report, err := cloneTo(c, i, try.at, "test")
+			at, to     string
+			left, want []byte
+		}{{"first", "one", nil, first}, {"second", "two", first, second}, {"first", "test", second, first}} {
+			leavePartial(c, i, try.at, try.to, try.left)
+			report, err := cloneTo(c, i, try.at, try.to)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if c.Servers[i].Volume("test") != nil || report.Partial != "test.partial" || len(report.Servers) != 3 {
+			if c.Servers[i].Volume(try.to) != nil || report.Partial != try.to+".partial" || len(report.Servers) != 3 {
 				t.Fatalf("half a clone looks whole: %+v", report)
 			}
 			cl := c.ConnectTo(i, report.Partial)
@@ -170,7 +196,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 				})
 			}
 			rec := httptest.NewRecorder()
-			door.ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol0/clone?wait",
+			door.ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol0/clones?wait",
 				strings.NewReader(`{"at":"a","to":"test","servers":["b","c"],"history_seconds":600}`)))
 			for line := range bytes.Lines(rec.Body.Bytes()) {
 				last = client.CloneUpdate{}
@@ -197,7 +223,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 		}
 		for server, want := range map[string]int{"b": http.StatusOK, "unknown": http.StatusConflict} {
 			rec := httptest.NewRecorder()
-			door.ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/servers/"+server+"/volumes/vol0/clone?wait",
+			door.ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/servers/"+server+"/volumes/vol0/clones?wait",
 				strings.NewReader(`{"at":"a","to":"via-`+server+`"}`)))
 			if whole := c.Servers[1].Volume("via-"+server) != nil; rec.Code != want || whole != (want == http.StatusOK) {
 				t.Errorf("clone addressed to server %s: whole %v, answer %d %s", server, whole, rec.Code, rec.Body)

@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -27,7 +28,7 @@ func NewContent(ctx context.Context, conn *volume.Conn) *Content {
 // Write starts to write p at off, and does not wait for the result. Blocks of zeroes become holes. The error may be
 // that of an earlier change.
 func (c *Content) Write(p []byte, off int64) error {
-	return c.w.write(c.ctx, p, off)
+	return c.w.apply(c.ctx, image.Writes(p, off, true))
 }
 
 // Zero starts to punch a hole of n bytes at off. As with Write, the error may be that of an earlier change.

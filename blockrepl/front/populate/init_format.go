@@ -15,9 +15,10 @@ import (
 // Comes from: init.go. Does: recognizes a file in a container format such as qcow2, which no client could boot or mount
 // if it were copied to a volume as it is. Goes to: a refusal that names the conversion.
 
-// checkRaw refuses a file that is in a container format, such as qcow2, instead of being a raw disk image.
+// checkRaw refuses a file that is in a container format, such as qcow2, instead of being a raw disk image, or that is
+// shorter than its content says.
 func checkRaw(f *os.File) error {
-	head := make([]byte, container.HeadBytes)
+	head := make([]byte, max(container.HeadBytes, container.ClaimBytes))
 	n, err := f.ReadAt(head, 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("init: %w", err)
@@ -25,6 +26,11 @@ func checkRaw(f *os.File) error {
 	if c, ok := container.Recognize(f.Name(), head[:n]); ok {
 		return fmt.Errorf("%w: %s is %s, not a raw disk: %s, and give the result to --from; to store these bytes as they are, add --raw",
 			replica.ErrRefused, f.Name(), c.Is, c.Next)
+	}
+	info, err := f.Stat()
+	if claimed, by := container.ClaimedBytes(head[:n]); err == nil && info.Mode().IsRegular() && claimed > info.Size() {
+		return fmt.Errorf("%w: %s is cut short: it has %d bytes, but its %s needs %d; copy it again; to store these bytes as they are, add --raw",
+			replica.ErrRefused, f.Name(), info.Size(), by, claimed)
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -22,7 +23,7 @@ type lostError struct {
 }
 
 func (e *lostError) Error() string {
-	return fmt.Sprintf("no server that answers can read %d bytes of that state, the first at offset %d", e.bytes, e.list[0].Lo)
+	return fmt.Sprintf("no server that answers can read %s of that state, the first at offset %d", units.Bytes(e.bytes), e.list[0].Lo)
 }
 
 // Unwrap returns pointintime.ErrDamaged.

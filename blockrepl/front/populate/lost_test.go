@@ -53,7 +53,7 @@ func wantCode(t *testing.T, err error, code, text string) {
 func TestRollbackToADamagedSnapshotIsRefused(t *testing.T) {
 	withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, _, now []byte) {
 		_, err := rollback(c, 0, `{"to":"m"}`)
-		wantCode(t, err, client.CodeRefused, "4096 bytes of that state, the first at offset 1228800")
+		wantCode(t, err, client.CodeRefused, "4 KiB of that state, the first at offset 1228800")
 		c.WantVolume(now, 0)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -73,8 +74,8 @@ func (s *Service) RunsAt(ctx context.Context, at record.ServerID, id string) boo
 func (s *Service) Admit(ctx context.Context, v *volume.Volume, table WriterGenerations, j *Job) error {
 	switch owner := table.Owner(); {
 	case table.Client() == "" && (isClone(v, table) || j.Kind == writers.JobClone && wire.Prefilled(v.UUID())):
-		return fmt.Errorf("%w: volume %s holds a complete clone; choose another name; or, if nobody needs it: blockrepl volume remove %[2]s",
-			replica.ErrRefused, v.Name())
+		return finding.Errorf("%w: volume %s holds a complete clone; choose another name; or, if nobody needs it: %v",
+			replica.ErrRefused, v.Name(), finding.Run("volume remove", v.Name()))
 	case owner == nil || owner.ID == j.ID || table.Client() != "":
 		return table.CheckUnused(v.Name())
 	case s.RunsAt(ctx, owner.Server, owner.ID):
@@ -83,11 +84,11 @@ func (s *Service) Admit(ctx context.Context, v *volume.Volume, table WriterGener
 	case j.mayFollow(owner):
 		return nil
 	case owner.Done:
-		return fmt.Errorf("%w: volume %s holds a complete %s; choose another name; or, if nobody needs it: blockrepl volume remove %[2]s",
-			replica.ErrRefused, v.Name(), s.describe(owner))
+		return finding.Errorf("%w: volume %s holds a complete %s; choose another name; or, if nobody needs it: %v",
+			replica.ErrRefused, v.Name(), s.describe(owner), finding.Run("volume remove", v.Name()))
 	default:
-		return fmt.Errorf("%w: volume %s holds an unfinished %s; choose another name; or, if nobody will finish it: blockrepl volume remove %[2]s",
-			replica.ErrRefused, v.Name(), s.describe(owner))
+		return finding.Errorf("%w: volume %s holds an unfinished %s; choose another name; or, if nobody will finish it: %v",
+			replica.ErrRefused, v.Name(), s.describe(owner), finding.Run("volume remove", v.Name()))
 	}
 }
 

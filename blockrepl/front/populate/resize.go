@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -24,7 +25,7 @@ func (s *Service) Resize(ctx context.Context, v *volume.Volume, q client.ResizeR
 	if err := volume.CheckSize(q.SizeBytes); err != nil {
 		return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	grant, err := s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{SizeBytes: q.SizeBytes, NoMajority: q.Force || q.NoMajority, DryRun: q.DryRun})
+	grant, err := s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{SizeBytes: q.SizeBytes, NoMajority: q.NoMajority, DryRun: q.DryRun})
 	if err != nil {
 		return out, err
 	}
@@ -47,7 +48,7 @@ func (s *Service) planResize(ctx context.Context, v *volume.Volume, q client.Res
 		return out, err
 	}
 	if q.SizeBytes < status.Size {
-		return out, fault.Because(client.CauseCannotShrink, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, status.Size))
+		return out, fault.Because(client.CauseCannotShrink, fmt.Errorf("%w: the volume has %s; shrinking would cut off data", replica.ErrRefused, units.Bytes(status.Size)))
 	}
 	out, _, err = s.mayResize(ctx, v, q) // a dry run reserves no space, so there is no reservation to end
 	return out, err
@@ -95,14 +96,14 @@ func (s *Service) mayResize(ctx context.Context, v *volume.Volume, q client.Resi
 		if slices.ContainsFunc(answers, func(a volume.SizeAnswer) bool { return !a.OK && !a.Force && !a.Silent }) {
 			cause = client.CauseNoSpace
 		}
-		return out, reservation, fault.Because(cause, fmt.Errorf("%w: not every server can have %d bytes, or be asked whether it can: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; ")))
-	case len(flags) > 0 && !q.Force:
+		return out, reservation, fault.Because(cause, fmt.Errorf("%w: not every server can have %s, or be asked whether it can: %s", replica.ErrRefused, units.Bytes(size), strings.Join(append(never, perhaps...), "; ")))
+	case len(flags) > 0:
 		cause := client.CauseNoSpace
 		if slices.Contains(flags, "--no-majority") {
 			cause = client.CauseUnavailable
 		}
-		return out, reservation, fault.Because(cause, fmt.Errorf("%w: %s; a copy that cannot grow fails, and a volume can never shrink again; add %s if all of them will have space for %d bytes",
-			replica.ErrRefused, doubts, strings.Join(slices.Compact(slices.Sorted(slices.Values(flags))), " "), size))
+		return out, reservation, fault.Because(cause, fmt.Errorf("%w: %s; a copy that cannot grow fails, and a volume can never shrink again; add %s if all of them will have space for %s",
+			replica.ErrRefused, doubts, strings.Join(slices.Compact(slices.Sorted(slices.Values(flags))), " "), units.Bytes(size)))
 	}
 	out.Warning = strings.Join(append(perhaps, absent...), "; ")
 	reservation, err = s.server.Storage().ReserveForSize(ctx, v, size, present, q.DryRun)

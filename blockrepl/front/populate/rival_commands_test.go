@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
@@ -80,15 +82,14 @@ func TestInterruptedCloneIsResumedOnlyWithItsOwnContent(t *testing.T) {
 		if _, err := cloneDay(c, ctx, 0, "monday"); err == nil {
 			t.Fatal("the clone was not interrupted")
 		}
-		for i := range c.Servers {
-			c.Kill(i)
-		}
+		c.KillAll()
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		_, err := cloneDay(c, t.Context(), 1, "friday")
 		wantRefusal(c, err, "holds an unfinished clone of vol0@monday")
-		if _, err := cloneTo(c, 1, "friday", "test"); err == nil {
-			t.Error("a server of 0.2.0 could resume it with other content")
+		unreserved := client.FillRequest{Source: "vol0", Servers: []string{"a"}}
+		if _, err := populate.New(c.Servers[1]).Fill(t.Context(), c.Servers[1].Volume("test.partial"), unreserved); !errors.Is(err, replica.ErrRefused) {
+			t.Errorf("a fill without a job: got %v, want a refusal", err)
 		}
 		c.Must(cloneDay(c, t.Context(), 2, "monday"))
 		c.WantDay(0, "test", "monday")
@@ -103,7 +104,7 @@ func TestCloneThatWasTakenOverStops(t *testing.T) {
 	}{{"fill", false}, {"fill", true}, {"create-clone", false}} {
 		withTwoDays(t, race.shared, nil, func(t *testing.T, c *servertest.Cluster) {
 			before(c, race.step, func() {
-				c.Must(c.Operator(0).Bookmark(t.Context(), "vol0", client.BookmarkRequest{Name: "monday", Remove: true}))
+				c.Must(c.Operator(0).Snapshot(t.Context(), "vol0", client.SnapshotRequest{Name: "monday", Remove: true}))
 				c.PutDay("vol0", "sunday", "monday")
 				c.Must(cloneDay(c, t.Context(), 1, "monday"))
 			}, "/jobs/{name}")

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -58,12 +59,12 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	earlier := v.PendingRollback()
 	// A forced rollback to "now" ends the pending one; it is the way out if neither state is readable.
-	if earlier != nil && (q.Force || q.AcceptLoss) && q.To != "" && isNow(q.To, s.server.Wall()) {
+	if earlier != nil && (q.AcceptLoss) && q.To != "" && isNow(q.To, s.server.Wall()) {
 		r.Done = !q.DryRun
 		if r.Done {
 			err = v.CommitChecked(ctx, earlier.End(), &precondition)
 		}
-		r.To = client.Bookmark{Name: strconv.FormatUint(uint64(v.State().Committed), 10), Seq: uint64(v.State().Committed), Time: s.server.Wall().UTC(), SizeBytes: v.State().Size, Servers: []string{}}
+		r.To = client.Snapshot{Name: strconv.FormatUint(uint64(v.State().Committed), 10), Seq: uint64(v.State().Committed), Time: s.server.Wall().UTC(), SizeBytes: v.State().Size, Servers: []string{}}
 		return r, err
 	}
 	back, err := v.PointInTime().LookBack(ctx, q.To)
@@ -71,8 +72,8 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	defer back.Close()
-	r.To, r.Records = back.Bookmark, uint64(v.State().Committed)-back.Seq
-	if err := q.CheckTarget(&r.To); err != nil {
+	r.To, r.Records = back.Snapshot, uint64(v.State().Committed)-back.Seq
+	if err := r.To.CheckShown(q.To, q.ToSeq); err != nil {
 		return r, err
 	}
 	// The same rollback is already pending: a retry, perhaps after a lost reply.
@@ -106,21 +107,21 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		defer grant.End(ctx)
 	}
 	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
-	disconnect := q.Force || q.Disconnect
+	disconnect := q.Disconnect
 	users, err := v.AwaitUsers(ctx, disconnect)
 	if err != nil {
 		return r, err
 	}
 	r.Attached = users.Names()
-	if q.DryRun {
-		return r, nil
-	}
 	if why := users.Refusal(); why != "" && !disconnect {
 		return refuse(client.CauseInUse, "%s", why)
 	}
-	if id, n := least(r.Short); id != "" && !q.Force && !q.IgnoreSpace {
+	if id, n := least(r.Short); id != "" && !q.IgnoreSpace {
 		return refuse(client.CauseNoSpace, "server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some space on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
 			id, n>>20, v.Name(), r.Bytes>>20)
+	}
+	if q.DryRun {
+		return r, nil
 	}
 	order := writers.Rollback{Name: undo, To: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}.Begin()
 	if disconnect {
@@ -138,11 +139,10 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		if r.Undo == r.To.Name {
 			r.Undo = ""
 		}
-		// End the earlier rollback explicitly, because versions before 0.2.0 would otherwise run both rollbacks in
-		// turn.
+		// End the earlier rollback explicitly, which also removes its snapshot if that is inconsistent.
 		if err := v.CommitChecked(ctx, earlier.End(), nil); err != nil {
 			// Only a warning, because the new rollback has begun.
-			v.Warn("an earlier rollback, which a new rollback has replaced, could not be marked as ended", "bookmark", earlier.Name, "err", err)
+			v.Warn("an earlier rollback, which a new rollback has replaced, could not be marked as ended", "snapshot", earlier.Name, "err", err)
 		}
 	}
 	return r, awaitRollback(ctx, v, order.Name, &r)
@@ -165,7 +165,7 @@ func checkReadable(ctx context.Context, v *volume.Volume, back *pointintime.Read
 	if lost.bytes == 0 || q.AcceptLoss {
 		return nil
 	}
-	next := "choose another from `blockrepl snapshot list " + v.Name() + "`; or, to go back with zeroes in their place, add --accept-loss"
+	next := "choose another from `" + finding.Run("snapshot list", v.Name()).Text + "`; or, to go back with zeroes in their place, add --accept-loss"
 	if len(silent) > 0 {
 		next = "start " + strings.Join(silent, " and ") + ", which may have them; or " + next
 	}
@@ -183,7 +183,7 @@ func awaitRollback(ctx context.Context, v *volume.Volume, name string, r *client
 	for !r.Done && clock.Sleep(ctx, rollbackPoll) {
 		b := v.PendingRollback()
 		if b != nil && b.Name != name {
-			return fmt.Errorf("%w: the rollback began, but another command now takes %s back to record number %d; see `blockrepl status %[2]s`", replica.ErrIncomplete, v.Name(), b.To)
+			return finding.Errorf("%w: the rollback began, but another command now takes %s back to record number %d; see `%v`", replica.ErrIncomplete, v.Name(), b.To, finding.Run("status", v.Name()))
 		}
 		r.Done = b == nil
 		if stall := v.Local().RollbackStall; !r.Done && stall != nil && stall.Name == name && stall.Repeated {
@@ -194,10 +194,10 @@ func awaitRollback(ctx context.Context, v *volume.Volume, name string, r *client
 }
 
 // undoName returns an unused name for the undo snapshot.
-func undoName(now time.Time, all *client.BookmarkList) string {
+func undoName(now time.Time, all *client.VolumeSnapshots) string {
 	name := "before-rollback-" + now.UTC().Format("20060102-150405")
 	for i, try := 2, name; ; i++ {
-		if !slices.ContainsFunc(all.Bookmarks, func(b client.Bookmark) bool { return b.Name == try }) {
+		if !slices.ContainsFunc(all.Snapshots, func(b client.Snapshot) bool { return b.Name == try }) {
 			return try
 		}
 		try = fmt.Sprintf("%s-%d", name, i)

@@ -3,7 +3,6 @@ package populate_test
 import (
 	"bytes"
 	"context"
-	"errors"
 	"os"
 	"strconv"
 	"testing"
@@ -74,16 +73,6 @@ func awaitBack(c *servertest.Cluster, which ...int) {
 	}
 }
 
-func wantNobodyLetIn(c *servertest.Cluster, i int) {
-	c.T.Helper()
-	if conn, err := c.Vol(i).Connect(c.T.Context(), volume.ClientInfo{Identity: "db1"}); !errors.Is(err, volume.ErrAborted) {
-		c.T.Errorf("server %s lets a client in to a mixture: %v", c.Addrs[i].ID, err)
-		if err == nil {
-			conn.Close()
-		}
-	}
-}
-
 // gone is a cluster of which a alone has the content of snapshot "old": b and c were replaced since, and have
 // not fetched it yet. a died on the way back there, and b leads. It returns the content at the snapshot, and that
 // before the rollback.
@@ -125,7 +114,7 @@ func TestRollbackReadsOldContentFromAnyServer(t *testing.T) {
 			if lost := c.Vol(1).Local().RollbackStall; len(lost.Silent) != 1 || lost.Silent[0] != "a" || lost.Undo == "" {
 				t.Errorf("nobody can show the old content: %+v", lost)
 			}
-			wantNobodyLetIn(c, 1)
+			c.WantNobodyLetIn(1)
 			c.Start(0)
 			awaitBack(c, 0, 1, 2)
 			c.AwaitHealthy(0, 1, 2)
@@ -148,14 +137,14 @@ func TestServerResyncedDuringARollbackLearnsOfIt(t *testing.T) {
 		}
 		undo := c.Vol(1).PendingRollback().Name
 		renew(c, 2, 1)
-		wantNobodyLetIn(c, 2)
+		c.WantNobodyLetIn(2)
 		c.Kill(1)
 		lead(c, 2)
-		wantNobodyLetIn(c, 2)
+		c.WantNobodyLetIn(2)
 		c.Kill(2) // it is stored, too
 		c.Start(2)
 		c.Await(2, "master", func(s client.VolumeStatus) bool { return s.Master == "c" })
-		wantNobodyLetIn(c, 2)
+		c.WantNobodyLetIn(2)
 		c.Start(1)
 		c.Await(2, "with b", func(s client.VolumeStatus) bool { return len(s.InSync) > 1 })
 		if r, err := rollback(c, 2, `{"to":"`+undo+`"}`); err != nil || !r.Done {

@@ -45,29 +45,29 @@ func runRollback(ctx context.Context, v *volume.Volume, b *writers.Rollback) (*v
 
 // findTarget looks up the rollback's target state. It also prepares the report for a stall, which says what other
 // snapshots the operator could roll back to.
-func findTarget(ctx context.Context, v *volume.Volume, b *writers.Rollback) (target client.Bookmark, stall *volume.RollbackStall, found bool) {
+func findTarget(ctx context.Context, v *volume.Volume, b *writers.Rollback) (target client.Snapshot, stall *volume.RollbackStall, found bool) {
 	to := client.Moment{Seq: uint64(b.To)}
 	list := v.PointInTime().SnapshotsAt(ctx, to)
 	stall = &volume.RollbackStall{Name: b.Name, To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
-	for i := range list.Bookmarks {
-		if name := list.Bookmarks[i].Name; name == b.Undo() {
+	for i := range list.Snapshots {
+		if name := list.Snapshots[i].Name; name == b.Undo() {
 			stall.Undo = name
 		} else if name != b.Name {
 			stall.Others = true
 		}
 	}
 	if m := list.Moment; m != nil {
-		list.Bookmarks = append(list.Bookmarks, *m)
+		list.Snapshots = append(list.Snapshots, *m)
 	}
-	i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Seq == to.Seq })
+	i := slices.IndexFunc(list.Snapshots, func(b client.Snapshot) bool { return b.Seq == to.Seq })
 	if i < 0 {
 		return target, stall, false
 	}
-	return list.Bookmarks[i], stall, true
+	return list.Snapshots[i], stall, true
 }
 
 // writeBack writes the target's content and ends the rollback.
-func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, target client.Bookmark) error {
+func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, target client.Snapshot) error {
 	old, err := v.PointInTime().OpenSnapshot(ctx, target)
 	if err != nil {
 		return err

@@ -165,12 +165,14 @@ func TestRollbackIsRefusedIfAServerLacksSpace(t *testing.T) {
 		back := func(body string) (client.RollbackReport, error) {
 			return servertest.Command[client.RollbackReport](t.Context(), c.Vol(0), "rollback", body)
 		}
-		if r, err := back(`{"to":"old","dry_run":true}`); err != nil || len(r.Short) != 1 || r.Short["b"] != 1<<20 {
+		if r, err := back(`{"to":"old","dry_run":true,"ignore_space":true}`); err != nil || len(r.Short) != 1 || r.Short["b"] != 1<<20 {
 			t.Errorf("a dry run: %+v, %v, want b to have 1 MiB", r, err)
 		}
 		var refusal *client.CommandError
-		if _, err := back(`{"to":"old"}`); !errors.As(err, &refusal) || !strings.Contains(refusal.Text, "server b has space for 1 MiB") {
-			t.Errorf("a rollback without space: %v", err)
+		for _, body := range []string{`{"to":"old","dry_run":true}`, `{"to":"old"}`} {
+			if _, err := back(body); !errors.As(err, &refusal) || !strings.Contains(refusal.Text, "server b has space for 1 MiB") {
+				t.Errorf("the rollback %s without space: %v", body, err)
+			}
 		}
 		free.Store(1 << 40)
 		time.Sleep(time.Minute)
@@ -184,7 +186,7 @@ func TestRollbackIsRefusedIfAServerLacksSpace(t *testing.T) {
 func TestEveryServerAdmitsClientsRightAfterARollback(t *testing.T) {
 	withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
 		for _, day := range []string{"monday", "friday", "monday"} {
-			if r, err := rollback(c, 0, `{"to":"`+day+`","force":true}`); err != nil || !r.Done {
+			if r, err := rollback(c, 0, `{"to":"`+day+`","ignore_space":true,"disconnect":true}`); err != nil || !r.Done {
 				t.Fatalf("%+v, %v", r, err)
 			}
 			c.WantDay(1, "vol0", day)

@@ -38,7 +38,7 @@ func NeedOf(ignoreSpace bool) overcommit.Need {
 // dataBytes estimates the data that the clone copies. Without a copy of the source, this server assumes the full size.
 func (c *clone) dataBytes() int64 {
 	if v := c.s.server.VolumeByID(c.sourceID); v != nil && v.Image != nil && v.State().Consistent {
-		return min(v.DataBytes(), c.Bookmark.SizeBytes)
+		return min(v.DataBytes(), c.Snapshot.SizeBytes)
 	}
-	return c.Bookmark.SizeBytes
+	return c.Snapshot.SizeBytes
 }

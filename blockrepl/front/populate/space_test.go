@@ -48,7 +48,7 @@ func TestRestoreAndInitRespectTheSpaceOfAnotherFill(t *testing.T) {
 		a, ctx, data := c.Operator(0), t.Context(), servertest.Noise(servertest.Seeded(t), 512<<10)
 		c.Connect(0, "db1").Write(0, data)
 		c.AwaitArchive(0)
-		for _, name := range []string{"old", "new.partial", "forced", "released", "loaded"} {
+		for _, name := range []string{"old", "new.partial", "forced", "unasked", "loaded"} {
 			c.Must(a.Create(ctx, name, client.CreateRequest{SizeBytes: 1 << 20}))
 		}
 		file := filepath.Join(t.TempDir(), "disk")
@@ -57,6 +57,7 @@ func TestRestoreAndInitRespectTheSpaceOfAnotherFill(t *testing.T) {
 			errs := map[string]error{}
 			_, errs["old"] = a.FromArchive(ctx, "old", client.FromArchiveRequest{Volume: "vol0"})
 			_, errs["new"] = a.FromArchive(ctx, "new.partial", client.FromArchiveRequest{Volume: "vol0", As: &client.FinalVolume{Name: "new"}})
+			_, errs["unasked"] = restorer.New(populate.New(c.Servers[0]), nil).FromArchive(ctx, c.Servers[0].Volume("unasked"), client.FromArchiveRequest{Volume: "vol0"})
 			_, errs["loaded"] = a.Init(ctx, "loaded", client.InitRequest{Content: client.InitCopy, From: file})
 			return errs
 		}
@@ -67,9 +68,6 @@ func TestRestoreAndInitRespectTheSpaceOfAnotherFill(t *testing.T) {
 			wantLackOfSpace(t, name, err)
 		}
 		c.Must(a.FromArchive(ctx, "forced", client.FromArchiveRequest{Volume: "vol0", IgnoreSpace: true}))
-		// A program of release 0.5.0 sends no field for its --ignore-space, which only an admin could use.
-		old := client.FromArchiveRequest{Volume: "vol0"}
-		c.Must(restorer.New(populate.New(c.Servers[0]), nil).FromArchive(ctx, c.Servers[0].Volume("released"), old))
 		release()
 		for _, err := range fillAll() {
 			c.Must(nil, err)

@@ -53,7 +53,7 @@ func TestStagingImageOfADiscardedSourceAdvancesInSteps(t *testing.T) {
 		cl, size := c.ConnectTo(0, "src"), int64(len(want))
 		want = servertest.Noise(servertest.Seeded(t), len(want))
 		cl.Write(0, want)
-		c.Must(c.Operator(0).Bookmark(t.Context(), "src", client.BookmarkRequest{Name: "full"}))
+		c.Must(c.Operator(0).Snapshot(t.Context(), "src", client.SnapshotRequest{Name: "full"}))
 		c.Must(nil, cl.Change(volume.OpTrim, 0, nil, size))
 		cl.Read(0, 512) // waits until the trim is applied
 		step := stepper(c, "full")
@@ -101,7 +101,7 @@ func TestStagingImageContinuesIfItsPartialVolumeIsRenamed(t *testing.T) {
 func TestInitSparesACloneWhateverItHolds(t *testing.T) {
 	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
 		c.Must(c.Operator(0).Create(t.Context(), "empty", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}))
-		c.Must(c.Operator(0).Bookmark(t.Context(), "empty", client.BookmarkRequest{Name: "gold"}))
+		c.Must(c.Operator(0).Snapshot(t.Context(), "empty", client.SnapshotRequest{Name: "gold"}))
 		c.Must(c.Operator(0).Clone(t.Context(), "empty", client.CloneRequest{At: "gold", To: "test"}, nil))
 		file := filepath.Join(t.TempDir(), "disk")
 		c.Must(nil, os.WriteFile(file, want[:4096], 0o600))

@@ -8,5 +8,5 @@ import (
 )
 
 func resize(c *servertest.Cluster, i int, size int64, force bool) (client.ResizeReport, error) {
-	return servertest.Command[client.ResizeReport](c.T.Context(), c.Vol(i), "resize", fmt.Sprintf(`{"size_bytes":%d,"force":%t}`, size, force))
+	return servertest.Command[client.ResizeReport](c.T.Context(), c.Vol(i), "resize", fmt.Sprintf(`{"size_bytes":%d,"ignore_space":%t,"no_majority":%[2]t}`, size, force))
 }

@@ -102,7 +102,7 @@ func TestEveryWayToFillAVolumeKeepsItThin(t *testing.T) {
 		c.Must(nil, conn.Change(volume.OpTrim, 0, nil, thinBytes))
 		conn.Leave()
 		conn.Close()
-		c.Must(servertest.Command[client.RollbackReport](ctx, c.Vol(0), "rollback", `{"to":"before","force":true}`))
+		c.Must(servertest.Command[client.RollbackReport](ctx, c.Vol(0), "rollback", `{"to":"before","ignore_space":true,"disconnect":true}`))
 		wantThin(c, "vol0", disk)
 	})
 }
@@ -143,7 +143,7 @@ func TestTrimNeedsARecordOnlyIfSomeCopyFreesSpace(t *testing.T) {
 			}
 		}
 
-		c.Hide(2, "allocated") // a server of 0.4.0
+		c.Hide(2, "allocated")
 		time.Sleep(time.Minute)
 		conn, before := c.ConnectAs(0, volume.ClientInfo{Identity: "db1", Takeover: true}), c.Status(0).Last
 		for range 5 {

@@ -1,7 +1,6 @@
 package populate
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -61,9 +60,9 @@ func (w *writer) submit(ctx context.Context, kind volume.OpKind, off, n int64, d
 	return w.start(ctx, kind, off, n, data)
 }
 
-// write starts the changes that put p at off. Blocks of zeroes become holes, so that a thin volume stays thin.
-func (w *writer) write(ctx context.Context, p []byte, off int64) error {
-	for _, c := range image.Writes(p, off, true) {
+// apply starts the changes in their order.
+func (w *writer) apply(ctx context.Context, changes []image.Change) error {
+	for _, c := range changes {
 		if err := w.change(ctx, c); err != nil {
 			return err
 		}
@@ -155,27 +154,6 @@ func (w *writer) copyOld(ctx context.Context, old *pointintime.Reader, off, end 
 	} else if err != nil {
 		return c, err
 	}
-	for c.bytes < n && err == nil {
-		differs, run := nextRun(want[c.bytes:], have[c.bytes:])
-		if differs {
-			c.differed = true
-			err = w.write(ctx, want[c.bytes:][:run], off+c.bytes)
-		}
-		c.bytes += run
-	}
-	return c, err
-}
-
-// nextRun returns the length of the first run of blocks that all differ between want and have, or are all equal.
-func nextRun(want, have []byte) (differs bool, n int64) {
-	for lo := 0; lo < len(want); lo += blockBytes {
-		hi := min(lo+blockBytes, len(want))
-		blockDiffers := !bytes.Equal(want[lo:hi], have[lo:hi])
-		if lo > 0 && blockDiffers != differs {
-			break
-		}
-		differs = blockDiffers
-		n = int64(hi)
-	}
-	return differs, n
+	changes := image.Differences(have, want, off, blockBytes)
+	return copied{bytes: n, differed: len(changes) > 0}, w.apply(ctx, changes)
 }

@@ -18,7 +18,7 @@ func (l *lab) crashWithSnapshots(servers ...int) map[string][]byte {
 	contents := map[string][]byte{}
 	for i, name := range []string{"old", "new"} {
 		time.Sleep(10 * time.Second) // past a checkpoint
-		l.Must(l.operator().Bookmark(l.T.Context(), "v", client.BookmarkRequest{Name: name}))
+		l.Must(l.operator().Snapshot(l.T.Context(), "v", client.SnapshotRequest{Name: name}))
 		contents[name] = slices.Clone(l.content)
 		l.write(servers[0], "v", i*4096, bytes.Repeat([]byte(name+"!"), 2048))
 	}
@@ -96,6 +96,7 @@ func TestLogIsNotAppliedToAnImageThatWasChangedWithoutIt(t *testing.T) {
 			_, err := l.operator().Recover(t.Context(), client.RecoverRequest{Volume: "v", DryRun: dryRun})
 			l.wantText(err, "cannot be recovered", "--accept-loss")
 		}
+		l.is("v", client.StateUnreachable) // a refusal gives nothing up
 		l.wantText(l.recover(client.RecoverRequest{Volume: "v", AcceptLoss: true}).Warnings, "lacks its last writes and its snapshots")
 		l.holds("v", c)
 	})
@@ -106,7 +107,7 @@ func TestLogIsNotAppliedToAnImageThatWasChangedWithoutIt(t *testing.T) {
 func (l *lab) forgetLateWrite(dirs ...string) {
 	l.create(client.CreateRequest{}, "c")
 	time.Sleep(10 * time.Second) // past a checkpoint
-	l.Must(l.operator().Bookmark(l.T.Context(), "v", client.BookmarkRequest{Name: "old"}))
+	l.Must(l.operator().Snapshot(l.T.Context(), "v", client.SnapshotRequest{Name: "old"}))
 	time.Sleep(10 * time.Second)
 	l.Kill(c)
 	store, older := path.Dir(l.image(c)), vfs.NewMem()
@@ -129,18 +130,23 @@ func (l *lab) forgetLateWrite(dirs ...string) {
 }
 
 // recoversWithWarning checks that the dry run and the recovery both warn.
-func (l *lab) recoversWithWarning(want ...string) {
+func (l *lab) recoversWithWarning(acceptLoss bool, want ...string) {
 	l.T.Helper()
 	for _, dryRun := range []bool{true, false} {
-		l.wantText(l.recover(client.RecoverRequest{Volume: "v", NoMajority: true, DryRun: dryRun}).Warnings, want...)
+		l.wantText(l.recover(client.RecoverRequest{Volume: "v", NoMajority: true, AcceptLoss: acceptLoss, DryRun: dryRun}).Warnings, want...)
 	}
 }
 
 // Bug: only blocks with a newer checksum were read, so the wrong snapshot was inherited without a warning.
-func TestRecoveryWarnsIfTheChecksumsWentBackWithTheJournal(t *testing.T) {
+func TestRecoveryRefusesIfTheChecksumsWentBackWithTheJournal(t *testing.T) {
 	inLab(t, 3, func(t *testing.T, l *lab) {
 		l.forgetLateWrite("journal", "sums")
-		l.recoversWithWarning("could not be verified", "not those that were written")
+		for _, dryRun := range []bool{true, false} {
+			_, err := l.operator().Recover(t.Context(), client.RecoverRequest{Volume: "v", NoMajority: true, DryRun: dryRun})
+			l.wantText(err, "could not be verified", "--accept-loss")
+		}
+		l.is("v", client.StateUnreachable)
+		l.recoversWithWarning(true, "could not be verified", "not those that were written")
 		l.holds("v", c)
 	})
 }
@@ -149,7 +155,12 @@ func TestRecoveryWarnsIfTheChecksumsWentBackWithTheJournal(t *testing.T) {
 func TestRecoveryLeavesOutSnapshotsWhoseJournalWentBack(t *testing.T) {
 	inLab(t, 3, func(t *testing.T, l *lab) {
 		l.forgetLateWrite("journal")
-		l.recoversWithWarning("lacks its snapshots", "went back in time")
+		for _, dryRun := range []bool{true, false} {
+			_, err := l.operator().Recover(t.Context(), client.RecoverRequest{Volume: "v", NoMajority: true, DryRun: dryRun})
+			l.wantText(err, "went back in time", "--accept-loss")
+		}
+		l.is("v", client.StateUnreachable) // a refusal gives nothing up
+		l.recoversWithWarning(true, "lacks its snapshots", "went back in time")
 		l.holds("v", c)
 		if got := l.snapshots(c).Snapshots(); len(got) > 0 {
 			t.Errorf("the volume has the snapshots %+v", got)

@@ -115,7 +115,11 @@ func TestDeviceIsRecoveredAloneAndOthersStayUntilTheyAreAdded(t *testing.T) {
 			l.Kill(b)
 			l.Start(b)
 			l.holds("v", a)
-			l.Must(l.operator().Member(t.Context(), "v", client.MemberRequest{Server: "b", Role: client.RoleCopy}))
+			for _, dryRun := range []bool{true, false} {
+				_, err := l.operator().Member(t.Context(), "v", client.MemberRequest{Server: "b", Role: client.RoleCopy, DryRun: dryRun})
+				l.wantText(err, "has content", "volume member add v b --accept-loss")
+			}
+			l.Must(l.operator().Member(t.Context(), "v", client.MemberRequest{Server: "b", Role: client.RoleCopy, AcceptLoss: true}))
 			l.hasSnapshots(contents, a, b)
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -64,7 +65,7 @@ func identify(q *client.RecoverRequest, matches []storage.Found) (storage.Found,
 			return like[0], nil
 		}
 	}
-	return storage.Found{}, fmt.Errorf("%w: no server that answers has found an image %s; `blockrepl disk list` names the images", lifecycle.ErrNotFound, cmp.Or(q.From, "of "+q.Volume))
+	return storage.Found{}, finding.Errorf("%w: no server that answers has found an image %s; `%v` names the images", lifecycle.ErrNotFound, cmp.Or(q.From, "of "+q.Volume), finding.Run("disk list"))
 }
 
 // listedMax bounds the images that a message names.
@@ -108,12 +109,14 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 	})
 	o, warnings := f.options(&p.Image)
 	silent := slices.DeleteFunc(o.All(), func(id record.ServerID) bool { return !slices.Contains(f.silent, id) })
+	losses := f.lossWarnings(&p.Image)
 	ended := p.Image.Fate == client.FateRemoved || p.Image.Fate == client.FateGivenUp
 	switch replaces := !living || !p.GiveUp.IsZero(); {
 	case !p.GiveUp.IsZero() && f.serving:
-		return p, refuse(client.CauseExists, "volume %s is running; to look into the image, give it another name: blockrepl volume recover NAME --from %s", q.Volume, p.Image.Path)
+		return p, refuse(client.CauseExists, "volume %s is running; to look into the image, give it another name: %v", q.Volume, finding.Run("volume recover", "NAME", "--from", p.Image.Path))
 	case !p.GiveUp.IsZero() && len(f.journals) > 0 && !q.AcceptLoss:
-		return p, refuse(client.CauseNeedsOverride, "server %s has a copy of %s with its journal and snapshots; `blockrepl volume promote %[2]s --server %[1]s --dry-run` says which writes that copy lacks; to give the copy up and use the image, add --accept-loss", f.journals[0], q.Volume)
+		return p, refuse(client.CauseNeedsOverride, "server %s has a copy of %s with its journal and snapshots; `%v` says which writes that copy lacks; to give the copy up and use the image, add --accept-loss",
+			f.journals[0], q.Volume, finding.Run("volume promote", q.Volume, "--server", f.journals[0].String(), "--dry-run"))
 	case replaces && len(silent) > 0 && !q.NoMajority:
 		return p, refuse(client.CauseUnavailable, "no answer from %s, which may have a newer copy of %s; start %[1]s; or, if that is gone for good, add --no-majority", roster.Names(silent), q.Volume)
 	case ended && len(f.silent) > 0 && q.From == "" && !q.NoMajority:
@@ -121,8 +124,8 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 			q.Volume, roster.Names(f.silent), p.Image.Path)
 	case len(later) > 0 && q.From == "":
 		return p, refuse(client.CauseAmbiguous, "it is unknown which image of %s is newer; choose one with --from: %s", q.Volume, listed(append(later, p.Image)))
-	case p.Image.Standing == client.StandingPartial && !q.AcceptLoss:
-		return p, refuse(client.CauseNeedsOverride, "%s was still being filled with data, so parts of it are old or missing; to use it nevertheless, add --accept-loss", p.Image.Path)
+	case len(losses) > 0 && !q.AcceptLoss && (q.From == "" || p.Image.Standing == client.StandingPartial): // --from asks for just that state
+		return p, refuse(client.CauseNeedsOverride, "%s: %s; to use that image nevertheless, add --accept-loss", p.Image.Path, losses[0])
 	case replaces:
 		p.Others = slices.DeleteFunc(slices.Clone(f.images), func(im storage.Found) bool {
 			return im.Server == p.Image.Server || slices.ContainsFunc(later, func(l storage.Found) bool { return l.Path == im.Path })
@@ -131,9 +134,9 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 	if others := o.All()[1:]; len(others) > 0 && disks.IsPinned(p.Image.Path) { // they would overwrite whatever they have at that path
 		o = volume.Options{Servers: o.Servers[:1]}
 		warnings = append(warnings, fmt.Sprintf("the volume has one copy, and lacks its former members %s and the option on_degraded; "+
-			"restart them without its [[volume]] table, if any, and use `blockrepl volume member add`, which overwrites what they have at the same path", roster.Names(others)))
+			"restart them without its [[volume]] table, if any, and use `blockrepl volume member add`, which needs --accept-loss to overwrite their devices", roster.Names(others)))
 	}
-	p.Options, p.Warnings = valuesOf(&o, p.Image.Description.Options), append(f.lossWarnings(&p.Image), warnings...)
+	p.Options, p.Warnings = valuesOf(&o, p.Image.Description.Options), append(losses, warnings...)
 	return p, nil
 }
 
@@ -186,11 +189,11 @@ func (f *facts) options(chosen *storage.Found) (o volume.Options, warnings []str
 
 func isMember(o *option.Option) bool { return o.Change == option.ByMember }
 
-// valuesOf returns the options from an image's description, with the members of o. It drops the option on_degraded if
+// valuesOf returns the options from an image's description, with the members of o. It drops on_degraded=majority if
 // there are fewer than three servers, because so few cannot fail over.
 func valuesOf(o *volume.Options, described option.Values) option.Values {
 	values := described.Only(func(o *option.Option) bool { return !isMember(o) && o.Name != option.Image })
-	if len(o.Servers)+len(o.Witnesses) < 3 {
+	if len(o.Servers)+len(o.Witnesses) < 3 && values[option.OnDegraded] == roster.Majority.String() {
 		values = values.Only(option.Except(option.OnDegraded))
 	}
 	return values.With(o.MemberValues())

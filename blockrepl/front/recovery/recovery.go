@@ -28,6 +28,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -178,12 +179,16 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 		return r, err
 	}
 	if holders := s.server.Directory().Metadata().Holders(q.Volume); len(holders) > 0 && holders[0].ID != p.GiveUp {
-		return r, fmt.Errorf("%w; give the image another name: blockrepl volume recover NAME --from %s", lifecycle.ErrExists, p.Image.Path)
+		return r, finding.Errorf("%w; give the image another name: %v", lifecycle.ErrExists, finding.Run("volume recover", "NAME", "--from", p.Image.Path))
 	}
 	if err := s.checkQuota(&p, &o); err != nil {
 		return r, err
 	}
-	loss, err := s.server.Storage().PlanInheritance(ctx, p.Image.Path, q.AcceptLoss, q.DryRun)
+	// Without AcceptLoss the image can cause a refusal, which must come before the predecessor is given up.
+	loss, err := s.server.Storage().PlanInheritance(ctx, p.Image.Path, q.AcceptLoss, q.DryRun || !q.AcceptLoss)
+	if ctx.Err() != nil {
+		return r, ctx.Err()
+	}
 	if err != nil {
 		return r, fault.Because(client.CauseNeedsOverride, fmt.Errorf("%w: %w", lifecycle.ErrInUse, err))
 	}

@@ -314,7 +314,7 @@ func (l *lab) moveDisk(from, to int) {
 	l.installs[to]++
 	l.Start(to)
 	l.await("the status asks for the marker", func() bool {
-		return strings.Contains(l.status().Servers[to].Next, "touch "+mount+"/blockrepl-adopt")
+		return strings.Contains(l.status().Servers[to].Next, "blockrepl disk add "+mount+" --adopt")
 	})
 	l.Must(l.drive(to).Files().Create("/blockrepl-adopt"))
 	l.await("the image is found", func() bool { return len(l.status().Servers[to].Found()) == 1 })
@@ -475,7 +475,7 @@ func TestImageOfARemovedVolumeGoesWithItUnlessThatWasGivenUp(t *testing.T) {
 		time.Sleep(time.Second)
 		l.reinstall(c)
 		l.is("sole", client.StateUnreachable)
-		l.Must(l.operator().Remove(t.Context(), "sole", client.RemoveRequest{Force: true}))
+		l.Must(l.operator().Remove(t.Context(), "sole", client.RemoveRequest{Disconnect: true, NoMajority: true}))
 		l.stays(c)
 		l.wantText(l.status().Servers[c], "which was given up", "volume recover sole --from")
 		l.Must(l.operator().DiscardImage(t.Context(), client.DiscardRequest{Path: mount + l.image(c), AcceptLoss: true}))
@@ -498,9 +498,10 @@ func TestImageWithoutAValidDescriptionIsNeitherUsedNorDeleted(t *testing.T) {
 				l.reinstall(c)
 				l.is("v", client.StateHealthy)
 				time.Sleep(10 * time.Second)
-				l.wantText(l.status().Servers[c], "no description", "volume recover found1 --from "+mount+old)
+				l.wantText(l.status().Servers[c], "no description", "volume recover found1 --from "+mount+old+" --accept-loss")
 				l.refuses(client.RecoverRequest{Volume: "v", From: mount + old}, "another name")
-				l.recover(client.RecoverRequest{Volume: "found1", From: mount + old})
+				l.refuses(client.RecoverRequest{Volume: "found1", From: mount + old}, "--accept-loss") // it has no log
+				l.recover(client.RecoverRequest{Volume: "found1", From: mount + old, AcceptLoss: true})
 				conn := l.ConnectTo(c, "found1")
 				defer conn.Close()
 				conn.WantRead(0, l.content)

@@ -19,7 +19,7 @@ import (
 // It returns the snapshot's content.
 func (l *lab) killSoleHolder() []byte {
 	l.create(client.CreateRequest{}, "a", "b", "c")
-	l.Must(l.operator().Bookmark(l.T.Context(), "v", client.BookmarkRequest{Name: "sole"}))
+	l.Must(l.operator().Snapshot(l.T.Context(), "v", client.SnapshotRequest{Name: "sole"}))
 	content := slices.Clone(l.content)
 	l.write(a, "v", 0, bytes.Repeat([]byte("seen"), 2048))
 	time.Sleep(10 * time.Second) // past a checkpoint
@@ -106,7 +106,7 @@ func TestReinstalledMemberKeepsASnapshotThatItCannotVerifyForARecovery(t *testin
 			t.Errorf("c believes %+v", got)
 		}
 		l.wantText(l.status().Servers[c], "may have snapshots that no copy has")
-		l.recover(client.RecoverRequest{Volume: "found", From: mount + old})
+		l.recover(client.RecoverRequest{Volume: "found", From: mount + old, AcceptLoss: true})
 		l.await("the new volume has the snapshot", func() bool { return len(l.Servers[c].Volume("found").PointInTime().Snapshots()) == 1 })
 	})
 }

@@ -1,7 +1,6 @@
 package volumeops_test
 
 import (
-	"net/http"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -16,26 +15,26 @@ func TestDryRunsCheckButChangeNothing(t *testing.T) {
 		c.Snapshot(0, "monday")
 		name, before := c.Vol(0).Name(), uint64(c.Vol(0).State().Committed)
 		for _, tt := range []struct {
-			path, fields string
-			want         int
+			method, path, body string
+			want               int
 		}{
-			{"new/create", `"size_bytes":1048576,"history_seconds":86400`, 200},
-			{name + "/create", `"size_bytes":1048576`, 409},
-			{name + "/resize", `"size_bytes":16777216`, 200},
-			{name + "/resize", `"size_bytes":1048576`, 409},
-			{name + "/bookmark", `"name":"tuesday"`, 200},
-			{name + "/bookmark", `"name":"monday","remove":true`, 200},
-			{name + "/bookmark", `"name":"monday"`, 409},
-			{name + "/clone", `"at":"monday","to":"new"`, 200},
-			{name + "/clone?wait", `"at":"monday","to":"new"`, 200},
-			{name + "/clone?wait", `"at":"tuesday","to":"new"`, 404},
+			{"PUT", "new?dry_run", `{"size_bytes":1048576,"history_seconds":86400}`, 200},
+			{"PUT", name + "?dry_run", `{"size_bytes":1048576}`, 409},
+			{"PATCH", name + "?dry_run", `{"size_bytes":16777216}`, 200},
+			{"PATCH", name + "?dry_run", `{"size_bytes":1048576}`, 409},
+			{"PUT", name + "/snapshots/tuesday?dry_run", "{}", 200},
+			{"DELETE", name + "/snapshots/monday?dry_run", "", 200},
+			{"PUT", name + "/snapshots/monday?dry_run", "{}", 409},
+			{"POST", name + "/clones", `{"at":"monday","to":"new","dry_run":true}`, 200},
+			{"POST", name + "/clones?wait", `{"at":"monday","to":"new","dry_run":true}`, 200},
+			{"POST", name + "/clones?wait", `{"at":"tuesday","to":"new","dry_run":true}`, 404},
 		} {
-			report, status := servertest.Ask[map[string]any](t, c.Servers[1], http.MethodPost, "/v1/volumes/"+tt.path, `{"dry_run":true,`+tt.fields+`}`)
+			report, status := servertest.Ask[map[string]any](t, c.Servers[1], tt.method, "/v1/volumes/"+tt.path, tt.body)
 			if status != tt.want || report["partial"] != nil {
-				t.Errorf("%s %s: %d %v, want %d", tt.path, tt.fields, status, report, tt.want)
+				t.Errorf("%s %s: %d %v, want %d", tt.method, tt.path, status, report, tt.want)
 			}
 			if got, n := uint64(c.Vol(0).State().Committed), len(c.Servers[0].Volumes()); got != before || n != 1 {
-				t.Fatalf("%s %s: %d volumes, and %d new records", tt.path, tt.fields, n, got-before)
+				t.Fatalf("%s %s: %d volumes, and %d new records", tt.method, tt.path, n, got-before)
 			}
 		}
 	})

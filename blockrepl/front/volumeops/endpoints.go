@@ -17,5 +17,6 @@ type BeginImportReport struct {
 // FinishImportRequest has the options that an imported volume gets once it has all its data.
 type FinishImportRequest struct {
 	client.SetRequest
-	NoMajority bool `json:"no_majority,omitempty"` // proceed without a majority of the servers
+	Receipt    string `json:"receipt,omitempty"`     // from the answer to the last data, which proves that the server has taken it
+	NoMajority bool   `json:"no_majority,omitempty"` // proceed without a majority of the servers
 }

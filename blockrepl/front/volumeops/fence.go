@@ -45,7 +45,8 @@ func (s *service) admitClient(ctx context.Context, v *volume.Volume, q client.Ad
 		return out, err
 	}
 	out.Volume = v.Name()
-	out.WasBarred, out.Token, err = v.Admit(ctx, identity, q.DryRun)
+	inherited := writers.InheritanceOf(identity, s.host.Server.Directory().Metadata().InheritedBars(v.Name(), v.UUID()))
+	out.WasBarred, out.Token, err = v.Admit(ctx, identity, inherited, q.DryRun)
 	return out, err
 }
 

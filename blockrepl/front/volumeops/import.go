@@ -9,14 +9,14 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: import_routes.go. Does: checks and orders the steps before and after the data of an import. Goes to: the
 // operations on volumes.
 
-// ImportSteps are the steps of an import. A *client.Client has them too, so that a command can run the same sequence
-// for a server that is too old to run it.
+// ImportSteps are the steps of an import.
 type ImportSteps interface {
 	VolumesOf(ctx context.Context, volumes ...string) (client.VolumeList, error)
 	Create(ctx context.Context, volume string, q client.CreateRequest) (client.CreateReport, error)
@@ -78,16 +78,16 @@ func (im Importer) freeNames(ctx context.Context, name string, dryRun bool) (rem
 	case at < 0:
 		return false, nil
 	case list.Volumes[at].Label != client.ImportLabel:
-		return false, importRefusal(client.CauseExists, "choose another name; or, if nobody needs it: blockrepl volume remove "+partial,
+		return false, importRefusal(client.CauseExists, "choose another name; or, if nobody needs it: "+finding.Run("volume remove", partial).Text,
 			"there is a volume %s, and it is no unfinished import", partial)
 	case dryRun:
 		return true, nil
 	}
 	// Remove the partial volume by name and not by uuid, because the uuid could also reach an import that has just
 	// finished and renamed its volume.
-	_, err = im.Steps.Remove(ctx, partial, client.RemoveRequest{})
+	_, err = im.Steps.Remove(ctx, partial, client.RemoveRequest{AcceptLoss: true})
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused && e.Cause != client.CauseUnclassified {
-		return false, importRefusal(client.CauseInUse, "wait for that import, or choose another name; if none runs: blockrepl volume remove "+partial,
+		return false, importRefusal(client.CauseInUse, "wait for that import, or choose another name; if none runs: "+finding.Run("volume remove", partial).Text,
 			"%s cannot be removed now, so another import may be filling it", partial)
 	}
 	if err != nil {
@@ -97,7 +97,7 @@ func (im Importer) freeNames(ctx context.Context, name string, dryRun bool) (rem
 	list, _ = im.Steps.VolumesOf(ctx, uuid) // delete the removed volume for good; after an error it expires like any other
 	for _, kept := range list.Removed {
 		if kept.UUID == uuid {
-			_, _ = im.Steps.Remove(ctx, kept.Name, client.RemoveRequest{})
+			_, _ = im.Steps.Remove(ctx, kept.Name, client.RemoveRequest{AcceptLoss: true})
 		}
 	}
 	return true, nil
@@ -117,11 +117,11 @@ func (im Importer) Finish(ctx context.Context, partial string, q FinishImportReq
 	if err := im.checkUnfinished(ctx, partial); err != nil {
 		return r, err
 	}
-	q.Label = cmp.Or(q.Label, new(""))
+	q.Label, q.AcceptLoss = cmp.Or(q.Label, new("")), true // the volume has no past that anybody could want
 	if _, err := im.Steps.Set(ctx, partial, q.SetRequest); err != nil {
 		return r, err
 	}
-	r, err = im.Steps.Rename(ctx, partial, client.RenameRequest{To: name, Force: q.NoMajority, DryRun: q.DryRun})
+	r, err = im.Steps.Rename(ctx, partial, client.RenameRequest{To: name, NoMajority: q.NoMajority, DryRun: q.DryRun})
 	if !q.DryRun {
 		err = operation.AfterChange(err)
 	}
@@ -136,7 +136,7 @@ func (im Importer) checkUnfinished(ctx context.Context, partial string) error {
 	if err != nil {
 		return err
 	}
-	next := "see `blockrepl volume show " + v.Volume + "`"
+	next := "see `" + finding.Run("volume show", v.Volume).Text + "`"
 	switch {
 	case v.Volume != partial:
 		return importRefusal(client.CauseState, next, "the volume with that uuid is called %s, not %s", v.Volume, partial)

@@ -6,7 +6,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: `volume import`, or a program. Does: declares the beginning and the end of an import. Goes to: import.go.
@@ -28,7 +27,7 @@ func (s *service) importRoutes() []operation.Route {
 }
 
 func (s *service) beginImport(ctx context.Context, in *operation.Input, q client.CreateRequest) (BeginImportReport, error) {
-	r, err := Importer{importCaller{host: s.host}}.Begin(ctx, in.Target.Name, q)
+	r, err := Importer{importCaller{operation.Volumes{Host: s.host}}}.Begin(ctx, in.Target.Name, q)
 	return r, importFailure(err)
 }
 
@@ -36,7 +35,10 @@ func (s *service) finishImport(ctx context.Context, in *operation.Input, q Finis
 	if in.At().ID.IsZero() {
 		return client.RenameReport{}, invalid("the parameter uuid is missing; give the uuid from the answer to begin-import")
 	}
-	r, err := Importer{importCaller{s.host, in.Target.ID}}.Finish(ctx, in.Target.Name, q)
+	if q.Receipt != client.ImportReceipt(in.Target.ID.String()) {
+		return client.RenameReport{}, invalid("the field receipt is missing or wrong; give the receipt from the answer to the volume's last data")
+	}
+	r, err := Importer{importCaller{operation.Volumes{Host: s.host, At: operation.At{ID: in.Target.ID}}}}.Finish(ctx, in.Target.Name, q)
 	return r, importFailure(err)
 }
 
@@ -45,32 +47,13 @@ func importFailure(err error) error {
 	if e, ok := err.(*client.CommandError); ok {
 		err = &operation.Failure{Status: operation.FailureOf(e).Status, Body: *e}
 	}
-	return orState(err)
+	return err
 }
 
 // importCaller implements ImportSteps with Go calls.
-type importCaller struct {
-	host *operation.Host
-	id   record.VolumeID // if set, the calls reach only this volume
-}
+type importCaller struct{ operation.Volumes }
 
 func (c importCaller) VolumesOf(ctx context.Context, volumes ...string) (client.VolumeList, error) {
-	list := c.host.VisibleVolumes(ctx, volumes...)
+	list := c.Host.VisibleVolumes(ctx, volumes...)
 	return list, ctx.Err() // an interrupted list lacks volumes
-}
-
-func (c importCaller) Create(ctx context.Context, volume string, q client.CreateRequest) (client.CreateReport, error) {
-	return operation.Call(ctx, c.host, createOp, operation.At{Volume: volume, ID: c.id}, q)
-}
-
-func (c importCaller) Remove(ctx context.Context, volume string, q client.RemoveRequest) (client.RemoveReport, error) {
-	return operation.Call(ctx, c.host, removeOp, operation.At{Volume: volume, ID: c.id}, q)
-}
-
-func (c importCaller) Set(ctx context.Context, volume string, q client.SetRequest) (client.SetReport, error) {
-	return operation.Call(ctx, c.host, setOp, operation.At{Volume: volume, ID: c.id}, q)
-}
-
-func (c importCaller) Rename(ctx context.Context, volume string, q client.RenameRequest) (client.RenameReport, error) {
-	return operation.Call(ctx, c.host, renameOp, operation.At{Volume: volume, ID: c.id}, q)
 }

@@ -10,12 +10,7 @@ import (
 
 // Bug: an unexplained failure got the cause "state", which promises that nothing has changed.
 func TestUnclassifiedFailureOfAnImportIsNoRefusal(t *testing.T) {
-	for want, err := range map[client.Cause]error{
-		client.CauseUnclassified: operation.FailureOf(io.ErrShortWrite),
-		client.CauseState:        &client.CommandError{Text: "from 0.5.0", Code: client.CodeRefused},
-	} {
-		if got := client.CauseOf(importFailure(err)); got != want {
-			t.Errorf("%v: got the cause %q, want %q", err, got, want)
-		}
+	if got := client.CauseOf(importFailure(operation.FailureOf(io.ErrShortWrite))); got != client.CauseUnclassified {
+		t.Errorf("got the cause %q, want %q", got, client.CauseUnclassified)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 func TestServerBeginsAndFinishesAnImport(t *testing.T) {
 	withVolume(t, func(t *testing.T, c *servertest.Cluster, a *client.Client, _ client.VolumeResource) {
-		ctx, begin := t.Context(), volumeops.BeginImport.Via(a, nil)
+		ctx, begin := t.Context(), volumeops.BeginImport.Via(a)
 		q := client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}
 		c.Must(a.Create(ctx, "other.partial", q))
 		first, err := begin(ctx, "vm", q)
@@ -27,13 +27,14 @@ func TestServerBeginsAndFinishesAnImport(t *testing.T) {
 		time.Sleep(time.Second)
 
 		finish := func(name, uuid string) (client.RenameReport, error) {
-			return volumeops.FinishImport.Via(a.ByID(uuid), nil)(ctx, name, volumeops.FinishImportRequest{})
+			return volumeops.FinishImport.Via(a.ByID(uuid))(ctx, name, volumeops.FinishImportRequest{Receipt: client.ImportReceipt(uuid)})
 		}
 		c.WantCause(client.CauseInvalid)(finish("vm", second.UUID))
 		c.WantCause(client.CauseInvalid)(finish("vm.partial", ""))
 		if _, err := finish("vm.partial", first.UUID); err == nil {
 			t.Fatal("the first import has finished the second")
 		}
+		c.WantCause(client.CauseInvalid)(volumeops.FinishImport.Via(a.ByID(second.UUID))(ctx, "vm.partial", volumeops.FinishImportRequest{}))
 		c.Must(finish("vm.partial", second.UUID))
 		time.Sleep(time.Second)
 		if list, err := a.VolumesOf(ctx, "vm"); err != nil || len(list.Volumes) != 1 || list.Volumes[0].Label != "" {
@@ -49,11 +50,11 @@ func TestOnlyAnUnfinishedImportIsFinished(t *testing.T) {
 		q := client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}
 		clone, err := a.Create(ctx, "clone.partial", q)
 		c.Must(clone, err)
-		vm, err := volumeops.Importer{Steps: a}.Begin(ctx, "vm", q) // as for a server of release 0.5.0
+		vm, err := volumeops.Importer{Steps: a}.Begin(ctx, "vm", q)
 		c.Must(vm, err)
 		time.Sleep(time.Second)
 		for name, uuid := range map[string]string{"clone.partial": clone.UUID, "new.partial": db.UUID, "other.partial": vm.UUID} {
-			c.WantCause(client.CauseState)(volumeops.FinishImport.Via(a.ByID(uuid), nil)(ctx, name, volumeops.FinishImportRequest{}))
+			c.WantCause(client.CauseState)(volumeops.FinishImport.Via(a.ByID(uuid))(ctx, name, volumeops.FinishImportRequest{Receipt: client.ImportReceipt(uuid)}))
 		}
 		c.Must(volumeops.Importer{Steps: a.ByID(vm.UUID)}.Finish(ctx, "vm.partial", volumeops.FinishImportRequest{}))
 	})

@@ -11,56 +11,59 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a program. Does: calls a clone or a rollback in the background, so that it outlives the request. Goes to:
 // job_table.go, which keeps the result for GET /v1/jobs/{id}.
 
-const (
-	clonesPattern    = "POST " + volumePath + "/clones"
-	rollbacksPattern = "POST " + volumePath + "/rollbacks"
-
-	// jobStartWait is how long a request waits for its new job, so that short work and most refusals need no second request.
-	jobStartWait = 2 * time.Second
-)
+// jobStartWait is how long a request waits for its new job, so that short work and most refusals need no second request.
+const jobStartWait = 2 * time.Second
 
 // jobRoute asks a server for one of its jobs.
 var jobRoute = relay.Route[string, jobState]{Path: "/peer/volume-job"}
 
 func (s *service) startClone(ctx context.Context, in *operation.Input, q client.CloneRequest) (client.VolumeJob, error) {
-	if err := checkNewName(q.To); err != nil {
-		return client.VolumeJob{}, err
+	return s.startJob(ctx, in.Target, q.To, func(ctx context.Context, id string, at operation.At) (client.VolumeJob, error) {
+		watch := cloneWatch{progress: func(_ client.CloneReport, work client.WorkStatus) { s.jobs.setWork(id, work) }}
+		at.Path = in.Path
+		return operation.Call(context.WithValue(ctx, cloneWatchKey{}, watch), s.host, cloneOp, at, q)
+	})
+}
+
+// rollBackAsJob starts a job for a rollback whose sender does not wait.
+func (s *service) rollBackAsJob(ctx context.Context, in *operation.Input, next operation.Run) (any, error) {
+	if in.Has(operation.Wait) {
+		return next(ctx, in)
 	}
-	return s.startJob(ctx, in.Target, q.To, func(ctx context.Context, at operation.At) (client.VolumeJob, error) {
-		r, err := operation.Call(ctx, s.host, cloneOp, at, q)
-		return client.VolumeJob{Clone: &r}, err
+	if in.Undecoded != nil {
+		return nil, in.Undecoded
+	}
+	return s.startJob(ctx, in.Target, in.Target.Name, func(ctx context.Context, _ string, at operation.At) (client.VolumeJob, error) {
+		return operation.Call(ctx, s.host, rollbackOp, at, *in.Body.(*client.RollbackRequest))
 	})
 }
 
-func (s *service) startRollback(ctx context.Context, in *operation.Input, q client.RollbackRequest) (client.VolumeJob, error) {
-	return s.startJob(ctx, in.Target, in.Target.Name, func(ctx context.Context, at operation.At) (client.VolumeJob, error) {
-		r, err := call(ctx, s, rollbackOp, at, q)
-		if err == nil && !r.Done && !q.DryRun {
-			err = fmt.Errorf("%w: the rollback of %s has begun, but has not finished; the master keeps trying, see `blockrepl status %[2]s`", replica.ErrIncomplete, r.Volume)
-		}
-		return client.VolumeJob{Rollback: &r}, err
-	})
+func (s *service) rollBack(ctx context.Context, v *volume.Volume, q client.RollbackRequest) (client.VolumeJob, error) {
+	r, err := s.populate.RollBack(ctx, v, q)
+	if err == nil {
+		err = operation.FailureIn(r, q.DryRun)
+	}
+	return client.VolumeJob{Done: true, Rollback: &r}, err
 }
-
-// jobKey is the key of a job's id in the job's context.
-type jobKey struct{}
 
 // startJob runs do for the sender in ctx, until it returns or the server stops. into names the volume that it writes.
-func (s *service) startJob(ctx context.Context, t operation.Target, into string, do func(context.Context, operation.At) (client.VolumeJob, error)) (none client.VolumeJob, err error) {
+func (s *service) startJob(ctx context.Context, t operation.Target, into string, do func(ctx context.Context, id string, at operation.At) (client.VolumeJob, error)) (none client.VolumeJob, err error) {
 	found, err := s.locate(ctx, t)
 	if err != nil {
 		return none, err
 	}
-	at := operation.At{Volume: cmp.Or(found.Name, t.Name), ID: found.ID}
+	at := operation.At{Volume: cmp.Or(found.Name, t.Name), ID: found.ID, Query: operation.Flags(map[operation.Parameter]bool{operation.Wait: true})}
 	id := fmt.Sprintf("%016x-%s", rand.Uint64(), s.host.Server.ID())
 	sender, _ := access.From(ctx)
 	state := jobState{Job: client.VolumeJob{ID: id}, team: sender.Team(), Volume: at.Volume, VolumeID: at.ID}
@@ -72,14 +75,14 @@ func (s *service) startJob(ctx context.Context, t operation.Target, into string,
 	}
 	ended := make(chan struct{})
 	end := func(result client.VolumeJob, err error) {
-		s.jobs.end(id, result, orState(err))
+		s.jobs.end(id, result, err)
 		close(ended)
 	}
 	started := s.host.Server.Host().Jobs.Go(func(running context.Context) {
-		ctx, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(ctx), jobKey{}, id))
+		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		defer cancel()
 		defer context.AfterFunc(running, cancel)()
-		end(do(ctx, at))
+		end(do(ctx, id, at))
 	})
 	if !started {
 		end(none, operation.Unavailable(fmt.Errorf("server %s is stopping; ask another", s.host.Server.ID())))
@@ -106,7 +109,7 @@ func (s *service) getJob(ctx context.Context, in *operation.Input) (none client.
 		return none, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: ask server %s for its job: %v", replica.ErrUnknown, owner, err))
 	}
 	if j.Job.ID == "" || !s.host.Server.Scope(ctx).HasVolume(j.Volume, j.VolumeID) {
-		return none, fault.Because(client.CauseState, fmt.Errorf("%w: server %s does not know this job, perhaps because it has restarted; see `blockrepl status`", replica.ErrUnknown, owner))
+		return none, fault.Because(client.CauseState, finding.Errorf("%w: server %s does not know this job, perhaps because it has restarted; see `%v`", replica.ErrUnknown, owner, finding.Run("status")))
 	}
 	return j.answer()
 }

@@ -92,6 +92,8 @@ func (s *service) set(ctx context.Context, v *volume.Volume, q client.SetRequest
 		if err != nil {
 			return out, err
 		}
+		s.host.Server.Emit(client.StateChange{Volume: v.Name(), Kind: client.EventOptions, Args: map[string]string{"history_seconds": fmt.Sprint(*q.HistorySeconds)},
+			Text: "changed: " + option.Of(&client.SetRequest{HistorySeconds: q.HistorySeconds}).String()})
 	}
 	out = client.SetReport{OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the status times out
 	if status, err := v.StatusSoon(ctx); err == nil {

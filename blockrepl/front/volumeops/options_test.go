@@ -52,7 +52,7 @@ func TestOptionsAreInForceWhenCreateAndCloneReturn(t *testing.T) {
 		c.Start(0, 1, 2)
 		c.Must(nil, createChosen(t.Context(), c, 2))
 		wantOptions(c, "db", chosen)
-		c.Must(c.Operator(0).Bookmark(t.Context(), "db", client.BookmarkRequest{Name: "gold"}))
+		c.Must(c.Operator(0).Snapshot(t.Context(), "db", client.SnapshotRequest{Name: "gold"}))
 		other := option.Values{option.OnDegraded: "suspend", option.Snapshots: "hourly:2", option.IOPS: "50", option.Label: "test", option.Shared: "yes"}
 		for name, given := range map[string]option.Values{"plain": nil, "other": other} {
 			q := client.CloneRequest{At: "gold", To: name}
@@ -62,7 +62,7 @@ func TestOptionsAreInForceWhenCreateAndCloneReturn(t *testing.T) {
 		}
 
 		q := option.Values{option.History: option.Off, option.IOPS: "10"}.Set()
-		q.DryRun = true
+		q.DryRun, q.AcceptLoss = true, true
 		if r, err := c.Operator(0).Set(t.Context(), "db", q); err != nil || r.Settings.IOPS != 10 {
 			t.Errorf("a dry run reports %+v, %v", r.Settings, err)
 		}

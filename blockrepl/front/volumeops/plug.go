@@ -23,7 +23,9 @@ type service struct {
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Start: s.start, Routes: func() []operation.Route { return slices.Concat(s.routes(), s.importRoutes(), s.resources()) }}
+	return operation.Plug{Start: s.start, Routes: func() []operation.Route {
+		return slices.Concat(s.resources(), s.routes(), s.formerRoutes(), s.importRoutes())
+	}}
 }
 
 // start makes the services, and serves the commands that peers send on their own initiative.
@@ -33,7 +35,7 @@ func (s *service) start() {
 	s.populate.Serve()
 	jobRoute.Serve(s.host.Server.Relay, func(_ context.Context, id string) (jobState, error) { return s.jobs.get(id), nil })
 	s.groups.Serve(func(a group.Attempt) error {
-		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
+		return checkSnapshot(client.SnapshotRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
 	})
 	operation.ServeCommand(s.host, server.RemoveRoute, "volume remove", s.remove)
 	operation.ServeCommand(s.host, server.RenameRoute, "volume rename", s.rename)

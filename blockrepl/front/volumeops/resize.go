@@ -1,6 +1,7 @@
 package volumeops
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
@@ -27,7 +28,7 @@ func (s *service) resize(ctx context.Context, v *volume.Volume, q client.ResizeR
 
 // announceSize disconnects those of this server's clients that learn a new size by reconnecting.
 func (s *service) announceSize(in *operation.Input) {
-	if s.host.Reconnect != nil {
-		s.host.Reconnect(client.ReconnectRequest{Volume: in.Target.Name, SizeBytes: in.Body.(*client.ResizeRequest).SizeBytes})
+	if want := in.Body.(*client.VolumeResource); s.host.Reconnect != nil && want.SizeBytes != nil {
+		s.host.Reconnect(client.ReconnectRequest{Volume: cmp.Or(want.Name, in.Target.Name), SizeBytes: *want.SizeBytes})
 	}
 }

@@ -5,7 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
@@ -19,82 +20,111 @@ import (
 )
 
 // Comes from: a program. Does: declares volumes and snapshots as resources, and tells absence from ignorance. Goes to:
-// volume_resource.go and snapshot_resource.go, which call the operations of routes.go.
+// volume_resource.go and snapshot_resource.go.
 
 const (
 	volumePath    = "/v1/volumes/{name}"
 	snapshotsPath = volumePath + "/snapshots"
 	snapshotPath  = snapshotsPath + "/{snapshot}"
+	clonesPattern = "POST " + volumePath + "/clones"
 )
 
 // The operations that this package calls.
 var (
-	createOp    = operation.RefTo[client.CreateRequest, client.CreateReport]("volume create")
-	resizeOp    = operation.RefTo[client.ResizeRequest, client.ResizeReport]("volume resize")
-	setOp       = operation.RefTo[client.SetRequest, client.SetReport]("volume set")
-	renameOp    = operation.RefTo[client.RenameRequest, client.RenameReport]("volume rename")
-	removeOp    = operation.RefTo[client.RemoveRequest, client.RemoveReport]("volume remove")
-	snapshotOp  = operation.RefTo[client.BookmarkRequest, client.BookmarkReport]("snapshot create")
-	cloneOp     = operation.RefTo[client.CloneRequest, client.CloneReport]("volume clone")
-	rollbackOp  = operation.RefTo[client.RollbackRequest, client.RollbackReport]("snapshot rollback")
-	snapshotsOp = operation.RefTo[operation.None, client.BookmarkList](bookmarksPattern)
+	cloneOp     = operation.RefTo[client.CloneRequest, client.VolumeJob](clonesPattern)
+	rollbackOp  = operation.RefTo[client.RollbackRequest, client.VolumeJob]("snapshot rollback")
+	snapshotsOp = operation.RefTo[operation.None, client.VolumeSnapshots](snapshotsPattern)
 )
 
-// The flags that override a check.
+// The flags that override a check, or that choose what a DELETE removes.
 var (
-	ignoreSpace = operation.Parameter{Name: "ignore_space", Type: operation.Flag, Summary: "Skip the check for free space."}
-	noMajority  = operation.Parameter{Name: "no_majority", Type: operation.Flag, Summary: "Proceed although servers do not answer."}
-	acceptLoss  = operation.Parameter{Name: "accept_loss", Type: operation.Flag, Summary: "A shorter history or schedule may delete snapshots, and a removal may take held snapshots along."}
-	disconnect  = operation.Parameter{Name: "disconnect", Type: operation.Flag, Summary: "Disconnect the attached clients."}
+	disconnect = operation.Parameter{Name: "disconnect", Type: operation.Flag, Summary: "Disconnect the attached clients."}
+	keepShares = operation.Parameter{Name: "keep_shares", Type: operation.Flag, Summary: "A new name may take the volume out of its project although it has a share."}
+	asPlatform = operation.Parameter{Name: "as_platform", Type: operation.Flag, Summary: "Pass on a user's order to Kubernetes, Docker or Proxmox, as their plugins do. A hold that a person has set still refuses it."}
+	shownSeq   = operation.Parameter{Name: "seq", Type: operation.Number, Summary: "Refuse unless the snapshot has this seq, as after its name was reused."}
+	onlyCopy   = operation.Parameter{Name: "copy", Type: operation.Flag, Summary: "Remove only the former copy that the asked server has left over."}
 )
 
 func (s *service) resources() []operation.Route {
-	dryRun := []operation.Parameter{operation.DryRun}
-	routes := []operation.Route{{
-		Pattern: "GET " + volumePath, Action: access.See,
+	volumes := []operation.Route{{
+		Pattern: "GET " + volumePath, Action: access.See, Lookup: operation.NoLookup,
 		Summary: "Read a volume.",
 		Handler: operation.Get(s.getVolume),
 	}, {
-		Name: "volume create", Pattern: "PUT " + volumePath, Action: access.Create, Changes: true, PathNames: operation.NewName,
-		Summary: "Create a volume, unless its name is taken.",
-		Query:   []operation.Parameter{operation.DryRun, ignoreSpace, noMajority},
-		Handler: operation.Resource(s.putVolume),
+		Name: "volume create", Events: []client.EventKind{client.EventCreated},
+		Pattern: "PUT " + volumePath, Action: access.Create, Changes: true, PathNames: operation.NewName, Lookup: operation.NoLookup,
+		Summary:   "Create a volume, unless its name is taken.",
+		Query:     []operation.Parameter{operation.DryRun, operation.IgnoreSpace, operation.NoMajority},
+		Overrides: []operation.Parameter{operation.IgnoreSpace, operation.NoMajority},
+		Handler:   operation.AboutVolume(s.putVolume, nil),
+		Needs: operation.InBody(func(v *client.VolumeResource, n *operation.Needs) {
+			n.UUID(operation.Living, v.CloneOf)
+			// An import gives NAME.partial the image file that NAME would get by default, which names no place.
+			n.Right(access.NamePath, v.Image != nil && *v.Image != "" && *v.Image != access.BaseName(n.Volumes[0].Name)+".img")
+		}),
 	}, {
-		Name: "volume set", Pattern: "PATCH " + volumePath, Action: access.Set, Changes: true,
-		Summary: "Enlarge or rename a volume, or change its options.",
-		Query:   []operation.Parameter{operation.DryRun, ignoreSpace, noMajority, acceptLoss},
-		Handler: operation.Resource(s.patchVolume),
+		Name: "volume set", Events: []client.EventKind{client.EventOptions, client.EventSettings, client.EventPlacement, client.EventResized, client.EventRenamed,
+			client.EventMember, client.EventMemberGone},
+		Pattern: "PATCH " + volumePath, Action: access.Set, Changes: true, Forwardable: true, Repeatable: true,
+		Summary:   "Enlarge or rename a volume, or change its options.",
+		Query:     []operation.Parameter{operation.DryRun, operation.IgnoreSpace, operation.NoMajority, operation.AcceptLoss, keepShares},
+		Overrides: []operation.Parameter{operation.IgnoreSpace, operation.NoMajority, keepShares},
+		Cases: []operation.Case{
+			operation.When(func(v *client.VolumeResource) bool { return onlyEdit(v) == editSize }, "volume resize", client.EventResized),
+			operation.When(func(v *client.VolumeResource) bool { return onlyEdit(v) == editName }, "volume rename", client.EventRenamed),
+		},
+		Handler: operation.OnVolume(s.patchVolume).Around(s.certain).Finishing(s.announceSize),
+		Needs: operation.InBody(func(v *client.VolumeResource, n *operation.Needs) {
+			if v.Name != n.Volumes[0].Name {
+				n.Volume(operation.NewName, v.Name)
+			}
+			n.Right(access.Rename, len(n.Volumes) > 1)
+			n.Right(access.Resize, v.SizeBytes != nil)
+			n.Right(access.NamePath, v.Image != nil)
+		}),
 	}, {
-		Name: "volume remove", Pattern: "DELETE " + volumePath, Action: access.Remove, Changes: true,
-		Summary: "Remove a volume, unless it is in use or has a held snapshot.",
-		Query:   []operation.Parameter{operation.DryRun, disconnect, noMajority, acceptLoss},
-		Handler: operation.Resource(s.deleteVolume),
+		Name: "volume remove", Events: []client.EventKind{client.EventRemoved},
+		Pattern: "DELETE " + volumePath, Action: access.Remove, Changes: true, PathNames: operation.LivingOrRemoved, Lookup: operation.NoLookup,
+		Summary:   "Remove a volume, unless it is in use or has a held snapshot.",
+		Query:     []operation.Parameter{operation.DryRun, disconnect, operation.NoMajority, operation.AcceptLoss, onlyCopy, operation.ForGood, asPlatform},
+		Overrides: []operation.Parameter{disconnect, operation.NoMajority},
+		Handler:   operation.AboutVolume(s.deleteVolume, s.removesHere).Around(s.aimRemoval),
+		Needs:     operation.InQuery(func(q url.Values, n *operation.Needs) { n.Right(access.ManageCopies, q.Has(onlyCopy.Name)) }),
 	}, {
-		Pattern: "GET " + snapshotsPath, Action: access.See,
+		Pattern: "GET " + snapshotsPath, Action: access.See, Lookup: operation.NoLookup,
 		Summary: "List a volume's snapshots.",
 		Handler: operation.Get(s.getSnapshots),
 	}, {
-		Pattern: "GET " + snapshotPath, Action: access.See,
+		Pattern: "GET " + snapshotPath, Action: access.See, Lookup: operation.NoLookup,
 		Summary: "Read a snapshot.",
 		Handler: operation.Get(s.getSnapshot),
-	}, {
-		Name: "snapshot create", Pattern: "PUT " + snapshotPath, Action: access.Snapshot, Changes: true, Query: dryRun,
-		Summary: "Take a snapshot, unless its name is taken.",
-		Handler: operation.Resource(s.putSnapshot),
-	}, {
-		Name: "snapshot hold", Pattern: "PATCH " + snapshotPath, Action: access.Snapshot, Changes: true, Query: dryRun,
-		Summary: "Hold or release a snapshot.",
-		Handler: operation.Resource(s.patchSnapshot),
-	}, {
-		Name: "snapshot remove", Pattern: "DELETE " + snapshotPath, Action: access.Snapshot, Changes: true, Query: dryRun,
-		Summary: "Remove a snapshot, unless it is held.",
-		Handler: operation.Resource(s.deleteSnapshot),
 	}}
-	for i := range routes {
-		routes[i].Adapter = true
-		routes[i].Lookup = operation.NoLookup // see locate
+	snapshots := []operation.Route{{
+		Name: "snapshot create", Pattern: "PUT " + snapshotPath,
+		Summary: "Take a snapshot, unless its name is taken.",
+		Handler: operation.OnVolume(s.putSnapshot),
+	}, {
+		Name: "snapshot hold", Pattern: "PATCH " + snapshotPath,
+		Summary: "Hold or release a snapshot.",
+		Query:   []operation.Parameter{shownSeq},
+		Cases: []operation.Case{
+			operation.Unaudited(func(q *client.SnapshotResource) bool { return q.Held == nil }),
+			operation.When(func(q *client.SnapshotResource) bool { return !*q.Held }, "snapshot release"),
+		},
+		Handler: operation.OnVolume(s.patchSnapshot),
+	}, {
+		Name: "snapshot remove", Pattern: "DELETE " + snapshotPath, Events: []client.EventKind{client.EventSnapshotRemoved},
+		Summary: "Remove a snapshot, unless it is held.",
+		Query:   []operation.Parameter{asPlatform, shownSeq},
+		Handler: operation.OnVolume(s.deleteSnapshot),
+	}}
+	for i := range snapshots {
+		rt := &snapshots[i]
+		rt.Action, rt.Changes, rt.Forwardable, rt.Repeatable = access.Snapshot, true, true, true
+		rt.Query = append(rt.Query, operation.DryRun)
+		rt.Handler = rt.Around(s.certain)
 	}
-	return routes
+	return append(volumes, snapshots...)
 }
 
 // locate finds the volume t. It says "not found" only if the cluster certainly has no such volume.
@@ -142,34 +172,34 @@ func (s *service) throughFailover(ctx context.Context, read func() error) error 
 	}
 }
 
-// call runs an operation on a volume that locate has found. The operation's "not found" may only mean that one server
-// has lost sight of the volume, so call reports it as "unavailable". A repeated request finds out which is true.
-func call[Report, Request any](ctx context.Context, s *service, op operation.Ref[Request, Report], at operation.At, q Request) (Report, error) {
-	report, err := operation.Call(ctx, s.host, op, at, q)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && client.IsRefusal(e) && (e.Code == client.CodeNotFound || e.Cause == client.CauseUnavailable) {
-		err = operation.Unavailable(err)
-	}
-	return report, err
+// certain passes the error of a request through unlessIgnorant.
+func (s *service) certain(ctx context.Context, in *operation.Input, next operation.Run) (any, error) {
+	answer, err := next(ctx, in)
+	return answer, s.unlessIgnorant(ctx, in.Target, err)
 }
 
-// orCause gives a refusal the cause that the caller knows, unless it has one. Servers of release 0.5.0 give none.
-func orCause(cause client.Cause, err error) error {
+// call runs an operation on a volume, through unlessIgnorant.
+func call[Report, Request any](ctx context.Context, s *service, op operation.Ref[Request, Report], at operation.At, q Request) (Report, error) {
+	report, err := operation.Call(ctx, s.host, op, at, q)
+	return report, s.unlessIgnorant(ctx, operation.Target{Name: at.Volume, ID: at.ID}, err)
+}
+
+// unlessIgnorant returns the error of an operation on the volume t. Its "not found" may only mean that one server has
+// lost sight of the volume, so it stands only if the cluster certainly has no such volume.
+func (s *service) unlessIgnorant(ctx context.Context, t operation.Target, err error) error {
 	if !client.IsRefusal(err) {
 		return err
 	}
 	f := operation.FailureOf(err)
-	if !operation.IsExplicit(f.Body.Cause) {
-		f.Body.Cause = cause
+	if f.Body.Code == client.CodeNotFound && client.ValidName(t.Name) && !s.host.IsLocal(t) {
+		if _, doubt := s.locate(ctx, t); !errors.Is(doubt, server.ErrNotFound) {
+			return cmp.Or(doubt, operation.Unavailable(err))
+		}
+	}
+	if f.Body.Cause == client.CauseUnavailable {
+		f.Status = http.StatusServiceUnavailable
 	}
 	return f
-}
-
-// orState is orCause for a caller that knows nothing about the failure, so an unclassified one stays as it is.
-func orState(err error) error {
-	if operation.OutcomeOf(err) != client.OutcomeRefused {
-		return err
-	}
-	return orCause(client.CauseState, err)
 }
 
 func invalid(format string, args ...any) error {
@@ -180,14 +210,6 @@ func invalid(format string, args ...any) error {
 func checkSameName(inPath, inBody string) error {
 	if inBody != "" && inBody != inPath {
 		return invalid("the path has the name %q, but the body has %q", inPath, inBody)
-	}
-	return nil
-}
-
-// checkNewName refuses a name that the command line could not refer to.
-func checkNewName(name string) error {
-	if slices.Contains(client.ReservedNames, name) {
-		return invalid("name %q is a word of the command line; choose another", name)
 	}
 	return nil
 }

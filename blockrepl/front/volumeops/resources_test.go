@@ -12,7 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 var safely client.ChangeFlags
@@ -31,12 +33,12 @@ func withVolume(t *testing.T, f func(t *testing.T, c *servertest.Cluster, a *cli
 	})
 }
 
-// wantVolume compares all but the volume's health.
+// wantVolume compares all but the volume's health, and the reports of a change.
 func wantVolume(t *testing.T, a *client.Client, want client.VolumeResource) {
 	t.Helper()
 	time.Sleep(time.Second)
 	got, err := a.GetVolume(t.Context(), want.Name)
-	got.State = want.State
+	got.State, got.Created, got.Resized, got.Set, got.Renamed = want.State, want.Created, want.Resized, want.Set, want.Renamed
 	if err != nil || !reflect.DeepEqual(got, want) {
 		text, _ := json.Marshal([]client.VolumeResource{got, want})
 		t.Errorf("got and want: %s, %v", text, err)
@@ -81,13 +83,12 @@ func TestRefusedChangeOfAVolumeHasACauseAndNoEffect(t *testing.T) {
 		ctx := t.Context()
 		larger := new(int64(4 << 20))
 		c.WantCause(client.CauseExists)(a.PutVolume(ctx, "db", client.VolumeResource{SizeBytes: larger}, safely))
-		c.WantCause(client.CauseInvalid)(a.PutVolume(ctx, "list", client.VolumeResource{SizeBytes: larger}, safely))
 		c.WantCause(client.CauseInvalid)(a.PutVolume(ctx, "sizeless", client.VolumeResource{}, safely))
 		c.WantCause(client.CauseCannotShrink)(a.Resize(ctx, "db", client.ResizeRequest{SizeBytes: 1 << 20}))
 		for cause, patches := range map[client.Cause][]client.VolumeResource{
 			client.CauseCannotShrink: {{SizeBytes: new(int64(1 << 20)), Label: new("x")}},
 			client.CauseExists:       {{SizeBytes: larger, Name: c.Volume.Name}},
-			client.CauseInvalid: {{SizeBytes: larger, Shared: new(true)}, {Copies: new(int64(2))}, {Servers: []string{}},
+			client.CauseInvalid: {{SizeBytes: larger, Shared: new(true)}, {Copies: new(int64(0))}, {Copies: new(int64(8))}, {Servers: []string{}},
 				{KeepBytes: new(int64(4096))}, {OnDegraded: new("")}, {UUID: c.Vol(0).UUID().String()}},
 		} {
 			for _, patch := range patches {
@@ -127,8 +128,8 @@ func TestHeldSnapshotIsDeletedOnlyAfterItsRelease(t *testing.T) {
 		c.WantCause(client.CauseHeld)(a.DeleteSnapshot(ctx, "db", "keep", safely))
 
 		c.Snapshot(0, "keep")
-		group := client.GroupBookmarkRequest{Volumes: []string{c.Volume.Name, "db"}, Name: "keep", Remove: true, UnlessHeld: true}
-		c.WantCause(client.CauseHeld)(a.GroupBookmark(ctx, group))
+		group := client.GroupSnapshotRequest{Volumes: []string{c.Volume.Name, "db"}, Name: "keep", Remove: true}
+		c.WantCause(client.CauseHeld)(a.GroupSnapshot(ctx, group))
 		c.Must(a.GetSnapshot(ctx, c.Volume.Name, "keep"))
 		if got, err := a.ListSnapshots(ctx, "db"); err != nil || !reflect.DeepEqual(got.Snapshots, []client.SnapshotResource{made}) {
 			t.Errorf("got %+v, %v; want %+v", got, err, made)
@@ -138,6 +139,56 @@ func TestHeldSnapshotIsDeletedOnlyAfterItsRelease(t *testing.T) {
 		c.Must(a.DeleteSnapshot(ctx, "db", "keep", client.ChangeFlags{DryRun: true}))
 		c.Must(a.DeleteSnapshot(ctx, "db", "keep", safely))
 		c.WantCause(client.CauseNotFound)(a.GetSnapshot(ctx, "db", "keep"))
+	})
+}
+
+// Bug: a slave listed a snapshot until it heard that the removal was committed.
+func TestCopyInSyncListsNoSnapshotWhoseRemovalHasReturned(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, a *client.Client, _ client.VolumeResource) {
+		c.Must(a.PutVolume(t.Context(), "witnessed", client.VolumeResource{SizeBytes: new(int64(2 << 20)), Copies: new(int64(2))}, safely))
+		time.Sleep(time.Second)
+		for _, name := range []string{"db", "witnessed"} {
+			for i := range 200 {
+				c.Must(a.PutSnapshot(t.Context(), name, "brief", client.SnapshotResource{}, safely))
+				c.Must(a.DeleteSnapshot(t.Context(), name, "brief", safely))
+				c.WantCause(client.CauseNotFound)(c.Operator(i%4).GetSnapshot(t.Context(), name, "brief"))
+			}
+		}
+	})
+}
+
+// Bug: a request without unless_held removed an admin's held snapshot.
+func TestNoRequestRemovesAHeldSnapshot(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, a *client.Client, _ client.VolumeResource) {
+		ctx, held := t.Context(), c.WantCause(client.CauseHeld)
+		remove := func(name string, asPlatform bool, want func(any, error)) {
+			t.Helper()
+			q := client.SnapshotRequest{Name: name, Remove: true, AsPlatform: asPlatform}
+			want(a.Snapshot(ctx, "db", q))
+			want(a.GroupSnapshot(ctx, client.GroupSnapshotRequest{Volumes: []string{"db"}, Name: name, Remove: true, AsPlatform: asPlatform}))
+			want(server.SnapshotRoute.On("db", record.VolumeID{}).Command(ctx, c.Servers[3].Relay, c.Servers[0].ID(), q))
+		}
+		for _, name := range []string{"keep", "csi-kept"} {
+			c.Must(a.PutSnapshot(ctx, "db", name, client.SnapshotResource{Held: new(true)}, safely))
+			remove(name, false, held)
+			remove(name, true, held)
+			c.Must(a.GetSnapshot(ctx, "db", name))
+		}
+		c.Must(a.PatchSnapshot(ctx, "db", "csi-kept", client.SnapshotResource{Held: new(false)}, safely))
+		remove("csi-kept", false, held)
+		c.Must(a.DeleteSnapshot(ctx, "db", "csi-kept", client.ChangeFlags{AsPlatform: true}))
+		c.WantCause(client.CauseNotFound)(a.GetSnapshot(ctx, "db", "csi-kept"))
+	})
+}
+
+// Bug: `snapshot remove db@..` removed the volume, because the client followed the redirect to the clean path.
+func TestNameLeadsToNoOtherResource(t *testing.T) {
+	withVolume(t, func(t *testing.T, c *servertest.Cluster, a *client.Client, db client.VolumeResource) {
+		ctx, invalid := t.Context(), c.WantCause(client.CauseInvalid)
+		invalid(a.Snapshot(ctx, "db", client.SnapshotRequest{Name: "..", Remove: true}))
+		invalid(a.DeleteShare(ctx, ".", client.RemoveShareRequest{}))
+		invalid(a.DeleteShare(ctx, "", client.RemoveShareRequest{}))
+		wantVolume(t, a, db)
 	})
 }
 
@@ -151,7 +202,8 @@ func TestVolumeWithAHeldSnapshotIsDeletedOnlyOnRequest(t *testing.T) {
 			c.WantCause(client.CauseHeld)(a.DeleteVolume(ctx, "db", flags))
 		}
 		wantVolume(t, a, db)
-		c.Must(a.Remove(ctx, "db", client.RemoveRequest{DryRun: true}))
+		c.WantCause(client.CauseHeld)(a.Remove(ctx, "db", client.RemoveRequest{}))
+		c.WantCause(client.CauseHeld)(a.Remove(ctx, "db", client.RemoveRequest{AsPlatform: true}))
 		c.Must(a.DeleteVolume(ctx, "db", client.ChangeFlags{AcceptLoss: true}))
 		c.WantCause(client.CauseNotFound)(a.GetVolume(ctx, "db"))
 	})
@@ -198,7 +250,7 @@ func TestRollbackRefusesASnapshotThatWasTakenAgain(t *testing.T) {
 
 func TestOversizedBodyIsABadRequest(t *testing.T) {
 	withVolume(t, func(t *testing.T, c *servertest.Cluster, _ *client.Client, _ client.VolumeResource) {
-		for _, path := range []string{"/v1/bookmarks", "/v1/volumes/db/set", "/v1/volumes/db/clone?wait"} {
+		for _, path := range []string{"/v1/bookmarks", "/v1/volumes/db/rollbacks", "/v1/volumes/db/clones?wait"} {
 			e, status := servertest.Ask[client.CommandError](t, c.Servers[0], http.MethodPost, path, strings.Repeat(" ", operation.BodyMax+1))
 			if status != http.StatusBadRequest || e.Code != client.CodeBadRequest || !strings.Contains(e.Text, "too large") {
 				t.Errorf("%s: %d %+v", path, status, e)

@@ -4,132 +4,103 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strconv"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: /v1/volumes/{name}/snapshots. Does: reads the snapshots, and translates a change. Goes to: snapshots.go,
-// on a server that has the volume.
+// Comes from: /v1/volumes/{name}/snapshots. Does: reads the snapshots, and checks the form of a change. Goes to:
+// snapshots.go.
 
-func snapshotOf(at operation.At, b *client.Bookmark) client.SnapshotResource {
+func snapshotOf(at operation.At, b *client.Snapshot) client.SnapshotResource {
 	return client.SnapshotResource{Name: b.Name, Held: new(b.Held), Volume: at.Volume, VolumeUUID: at.ID.String(),
-		Seq: b.Seq, Time: b.Time, SizeBytes: b.SizeBytes, LeftSeconds: b.LeftSeconds, Lost: b.Lost}
+		Seq: b.Seq, Time: b.Time, SizeBytes: b.SizeBytes, LeftSeconds: b.LeftSeconds, Lost: b.Lost,
+		Servers: &b.Servers, Schedule: b.Schedule, Automatic: b.Automatic, AdminHeld: b.AdminHeld, Followed: b.Followed, UsedBytes: b.UsedBytes}
 }
 
 // currentSnapshots lists a volume's snapshots, and fails if the list may be outdated.
-func (s *service) currentSnapshots(ctx context.Context, at operation.At) (list client.BookmarkList, err error) {
+func (s *service) currentSnapshots(ctx context.Context, at operation.At) (list client.VolumeSnapshots, err error) {
 	err = s.throughFailover(ctx, func() error {
 		list, err = call(ctx, s, snapshotsOp, at, operation.None{})
 		if err == nil && list.Stale {
-			return operation.Unavailable(fmt.Errorf("no master can confirm the snapshots of volume %s; see `blockrepl status %[1]s`", at.Volume))
+			return operation.Unavailable(finding.Errorf("no master can confirm the snapshots of volume %s; see `%v`", at.Volume, finding.Run("status", at.Volume)))
 		}
 		return err
 	})
-	return list, orCause(client.CauseUnavailable, err)
-}
-
-// volumeSnapshots holds the named snapshots of one volume.
-type volumeSnapshots struct {
-	at   operation.At
-	list []client.SnapshotResource
-}
-
-func (s *service) readSnapshots(ctx context.Context, t operation.Target) (volumeSnapshots, error) {
-	found, err := s.locate(ctx, t)
-	if err != nil {
-		return volumeSnapshots{}, err
+	if client.IsRefusal(err) && !operation.IsExplicit(client.CauseOf(err)) {
+		err = operation.Unavailable(err)
 	}
-	all := volumeSnapshots{operation.At{Volume: cmp.Or(found.Name, t.Name), ID: found.ID}, []client.SnapshotResource{}}
-	list, err := s.currentSnapshots(ctx, all.at)
-	for _, b := range list.Bookmarks {
-		if !b.Automatic {
-			all.list = append(all.list, snapshotOf(all.at, &b))
-		}
-	}
-	return all, err
-}
-
-func (all *volumeSnapshots) find(name string) (client.SnapshotResource, error) {
-	for _, one := range all.list {
-		if one.Name == name {
-			return one, nil
-		}
-	}
-	return client.SnapshotResource{}, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, all.at.Volume, name)
-}
-
-// readSnapshot returns the snapshot in the path of in, and its volume.
-func (s *service) readSnapshot(ctx context.Context, in *operation.Input) (one client.SnapshotResource, at operation.At, err error) {
-	all, err := s.readSnapshots(ctx, in.Target)
-	if err == nil {
-		one, err = all.find(in.Path["snapshot"])
-	}
-	return one, all.at, err
+	return list, err
 }
 
 func (s *service) getSnapshots(ctx context.Context, in *operation.Input) (client.SnapshotList, error) {
-	all, err := s.readSnapshots(ctx, in.Target)
-	return client.SnapshotList{Snapshots: all.list}, err
-}
-
-func (s *service) getSnapshot(ctx context.Context, in *operation.Input) (client.SnapshotResource, error) {
-	one, _, err := s.readSnapshot(ctx, in)
-	return one, err
-}
-
-func (s *service) putSnapshot(ctx context.Context, in *operation.Input, want client.SnapshotResource) (none client.SnapshotResource, err error) {
-	name := in.Path["snapshot"]
-	if err := cmp.Or(checkSameName(name, want.Name), checkNewName(name)); err != nil {
-		return none, err
+	named := client.SnapshotList{Snapshots: []client.SnapshotResource{}}
+	found, err := s.locate(ctx, in.Target)
+	if err != nil {
+		return named, err
 	}
-	all, err := s.readSnapshots(ctx, in.Target)
+	at := operation.At{Volume: cmp.Or(found.Name, in.Target.Name), ID: found.ID}
+	list, err := s.currentSnapshots(ctx, at)
+	for _, b := range list.Snapshots {
+		if !b.Automatic {
+			named.Snapshots = append(named.Snapshots, snapshotOf(at, &b))
+		}
+	}
+	return named, err
+}
+
+func (s *service) getSnapshot(ctx context.Context, in *operation.Input) (none client.SnapshotResource, err error) {
+	list, err := s.getSnapshots(ctx, in)
 	if err != nil {
 		return none, err
 	}
-	taken, err := s.changeSnapshot(ctx, in, all.at, client.BookmarkRequest{KeepSeconds: want.KeepSeconds, Hold: want.Held != nil && *want.Held})
-	if _, absent := all.find(name); absent == nil {
-		err = orCause(client.CauseExists, err)
+	for _, one := range list.Snapshots {
+		if one.Name == in.Path["snapshot"] {
+			return one, nil
+		}
 	}
-	return taken, err
+	return none, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, in.Target.Name, in.Path["snapshot"])
 }
 
-func (s *service) patchSnapshot(ctx context.Context, in *operation.Input, want client.SnapshotResource) (none client.SnapshotResource, err error) {
+func (s *service) putSnapshot(ctx context.Context, v *volume.Volume, want client.SnapshotResource) (none client.SnapshotResource, err error) {
+	name := operation.InputOf(ctx).Path["snapshot"]
+	if err := checkSameName(name, want.Name); err != nil {
+		return none, err
+	}
+	return s.changeSnapshot(ctx, v, client.SnapshotRequest{KeepSeconds: want.KeepSeconds, Hold: want.Held != nil && *want.Held})
+}
+
+func (s *service) patchSnapshot(ctx context.Context, v *volume.Volume, want client.SnapshotResource) (none client.SnapshotResource, err error) {
+	in := operation.InputOf(ctx)
 	if err := checkSameName(in.Path["snapshot"], want.Name); err != nil {
 		return none, err
 	}
 	if want.KeepSeconds != 0 {
 		return none, invalid("keep_seconds is fixed when a snapshot is taken")
 	}
-	have, at, err := s.readSnapshot(ctx, in)
-	if err != nil || want.Held == nil {
-		return have, err
+	if want.Held == nil {
+		return s.getSnapshot(ctx, in)
 	}
-	// In a project, an admin's hold must replace an operator's.
-	_, inProject := s.host.Server.Directory().Metadata().ProjectOfVolume(at.ID)
-	if *want.Held == *have.Held && (!*want.Held || !inProject) {
-		return have, nil
-	}
-	return s.changeSnapshot(ctx, in, at, client.BookmarkRequest{Existing: true, Hold: *want.Held})
+	return s.changeSnapshot(ctx, v, client.SnapshotRequest{Existing: true, Hold: *want.Held})
 }
 
-func (s *service) deleteSnapshot(ctx context.Context, in *operation.Input, _ operation.None) (client.SnapshotResource, error) {
-	have, at, err := s.readSnapshot(ctx, in)
+func (s *service) deleteSnapshot(ctx context.Context, v *volume.Volume, _ operation.None) (client.SnapshotResource, error) {
+	return s.changeSnapshot(ctx, v, client.SnapshotRequest{Remove: true, AsPlatform: operation.InputOf(ctx).Has(asPlatform)})
+}
+
+// changeSnapshot runs q for the snapshot in the request's path.
+func (s *service) changeSnapshot(ctx context.Context, v *volume.Volume, q client.SnapshotRequest) (client.SnapshotResource, error) {
+	in := operation.InputOf(ctx)
+	q.Name, q.DryRun = in.Path["snapshot"], in.DryRun
+	seq, err := strconv.ParseUint(cmp.Or(in.Query.Get(shownSeq.Name), "0"), 10, 64)
 	if err != nil {
-		return have, err
+		return client.SnapshotResource{}, invalid("seq %q: want the seq of a snapshot", in.Query.Get(shownSeq.Name))
 	}
-	removed, err := s.changeSnapshot(ctx, in, at, client.BookmarkRequest{Remove: true, UnlessHeld: true})
-	if *have.Held {
-		err = orCause(client.CauseHeld, err)
-	}
-	return removed, err
-}
-
-// changeSnapshot sends q for the snapshot in the path of in.
-func (s *service) changeSnapshot(ctx context.Context, in *operation.Input, at operation.At, q client.BookmarkRequest) (client.SnapshotResource, error) {
-	q.Name = in.Path["snapshot"]
-	q.DryRun = in.Flag(operation.DryRun.Name)
-	r, err := call(ctx, s, snapshotOp, at, q)
-	return snapshotOf(at, &r.Bookmark), err
+	q.Seq = seq
+	r, err := s.snapshot(ctx, v, q)
+	return snapshotOf(operation.At{Volume: v.Name(), ID: v.UUID()}, &r.Snapshot), err
 }

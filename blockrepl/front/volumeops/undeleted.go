@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
@@ -44,7 +45,7 @@ func isServing(state client.VolumeState) bool {
 }
 
 func errNotServing(name string, v *client.ClusterVolume) error {
-	next := "check with: blockrepl status " + name
+	next := "check with: " + finding.Run("status", name).Text
 	if v.Next != "" {
 		next = v.Next + "; then " + next
 	}

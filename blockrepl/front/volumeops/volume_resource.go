@@ -9,133 +9,188 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: /v1/volumes/{name}. Does: reads the volume from its master, and calls the operations that make it what
-// the request says. Goes to: those operations.
+// Comes from: /v1/volumes/{name}. Does: reads the volume from its master, or makes it what the request says.
+// Goes to: volumes.go, resize.go, options.go and copies.go.
 
 // statusWait bounds the wait for the master's status of a volume.
 const statusWait = 5 * time.Second
 
 func (s *service) getVolume(ctx context.Context, in *operation.Input) (client.VolumeResource, error) {
-	v, _, err := s.readVolume(ctx, in.Target)
+	return s.readVolume(ctx, in.Target)
+}
+
+// readVolume returns the volume t as its master knows it.
+func (s *service) readVolume(ctx context.Context, t operation.Target) (v client.VolumeResource, err error) {
+	err = s.throughFailover(ctx, func() error {
+		v, err = s.askMaster(ctx, t)
+		return err
+	})
 	return v, err
 }
 
-// readVolume returns the volume t as its master knows it. A call with the returned At reaches no other volume.
-func (s *service) readVolume(ctx context.Context, t operation.Target) (v client.VolumeResource, at operation.At, err error) {
-	err = s.throughFailover(ctx, func() error {
-		v, at, err = s.askMaster(ctx, t)
-		return err
-	})
-	return v, at, err
-}
-
 // askMaster is one attempt of readVolume.
-func (s *service) askMaster(ctx context.Context, t operation.Target) (v client.VolumeResource, at operation.At, err error) {
+func (s *service) askMaster(ctx context.Context, t operation.Target) (v client.VolumeResource, err error) {
 	found, err := s.locate(ctx, t)
 	if err != nil {
-		return v, at, err
+		return v, err
 	}
 	master := cmp.Or(found.Master, found.Source)
 	name := cmp.Or(found.Name, t.Name)
 	all, err := volume.StatusRoute.Within(statusWait).Call(ctx, s.host.Server.Relay, master, volume.StatusQuery{Volume: name})
 	if err != nil {
-		return v, at, operation.Unavailable(fmt.Errorf("ask the master of volume %s: %w", name, err))
+		return v, operation.Unavailable(fmt.Errorf("ask the master of volume %s: %w", name, err))
 	}
 	if len(all.Volumes) != 1 || all.Volumes[0].UUID != found.ID.String() || !isCurrent(&all.Volumes[0], master.String()) {
-		return v, at, operation.Unavailable(fmt.Errorf("no master can confirm the state of volume %s; see `blockrepl status %[1]s`", name))
+		return v, operation.Unavailable(finding.Errorf("no master can confirm the state of volume %s; see `%v`", name, finding.Run("status", name)))
 	}
-	v = resourceOf(&all.Volumes[0])
-	return v, operation.At{Volume: v.Name, ID: found.ID}, nil
+	return resourceOf(&all.Volumes[0]), nil
 }
 
-func (s *service) putVolume(ctx context.Context, in *operation.Input, want client.VolumeResource) (v client.VolumeResource, err error) {
-	t := operation.Target{Name: in.Target.Name}
+func (s *service) putVolume(ctx context.Context, t operation.Target, want client.VolumeResource) (v client.VolumeResource, err error) {
+	in := operation.InputOf(ctx)
+	t = operation.Target{Name: t.Name}
 	q, err := creationOf(t.Name, &want)
+	if err == nil && !in.Step { // a restore gets what its backup has had
+		err = s.checkLimits(&want)
+	}
 	if err != nil {
 		return v, err
 	}
-	q.DryRun = in.Flag(operation.DryRun.Name)
-	q.IgnoreSpace = in.Flag(ignoreSpace.Name)
-	q.NoMajority = in.Flag(noMajority.Name)
-	made, err := call(ctx, s, createOp, operation.At{Volume: t.Name}, q)
+	q.DryRun, q.IgnoreSpace, q.NoMajority = in.DryRun, in.Has(operation.IgnoreSpace), in.Has(operation.NoMajority)
+	made, err := s.create(ctx, t, q)
 	if err != nil {
-		return v, orState(err)
+		return v, err
 	}
-	if q.DryRun {
-		option.Fill(&v, option.Of(&want).Only(option.Except(option.Image)))
-		v.Name, v.SizeBytes, v.OnDegraded = made.Volume, &made.SizeBytes, &made.OnDegraded
-		v.Servers, v.Witnesses, v.Async = made.Servers, made.Witnesses, made.Async
-		return v, nil
+	option.Fill(&v, option.Of(&want).Only(option.Except(option.Image)))
+	v.Name, v.SizeBytes, v.OnDegraded = made.Volume, &made.SizeBytes, &made.OnDegraded
+	v.Servers, v.Witnesses, v.Async = made.Servers, made.Witnesses, made.Async
+	if !q.DryRun && t.ID.UnmarshalText([]byte(made.UUID)) == nil {
+		v.UUID = made.UUID
+		v = s.readAfterChange(ctx, t, v)
+		v.HistorySeconds = &q.HistorySeconds // the record is committed, but the master may not have applied it yet
 	}
-	err = t.ID.UnmarshalText([]byte(made.UUID))
-	if err == nil {
-		v, _, err = s.readVolume(ctx, t)
-	}
-	if err != nil {
-		return v, fmt.Errorf("%w: volume %s is created, but cannot be read: %v", replica.ErrIncomplete, t.Name, err)
-	}
-	v.HistorySeconds = &q.HistorySeconds // the record is committed, but the master may not have applied it yet
+	v.Created = &made
 	return v, nil
 }
 
-func (s *service) patchVolume(ctx context.Context, in *operation.Input, want client.VolumeResource) (none client.VolumeResource, err error) {
-	have, at, err := s.readVolume(ctx, in.Target)
-	if err != nil {
-		return none, err
+// checkLimits refuses a size or an option of a new volume that a person could not type either.
+func (s *service) checkLimits(want *client.VolumeResource) error {
+	if *want.SizeBytes < units.VolumeMin && !s.host.Server.Host().TinyVolumes {
+		return invalid("size_bytes is %d, but a volume has at least %s; give the size in bytes", *want.SizeBytes, units.Bytes(units.VolumeMin))
 	}
-	next, changed, err := patchOf(&have, &want)
-	if err != nil {
-		return none, err
-	}
-	var edits []edit
-	if *next.SizeBytes != *have.SizeBytes {
-		edits = append(edits, edit{"size", func(dryRun bool) error {
-			q := client.ResizeRequest{SizeBytes: *next.SizeBytes, IgnoreSpace: in.Flag(ignoreSpace.Name), NoMajority: in.Flag(noMajority.Name), DryRun: dryRun}
-			_, err := call(ctx, s, resizeOp, at, q)
-			if q.SizeBytes < *have.SizeBytes {
-				return orCause(client.CauseCannotShrink, err)
-			}
-			return err
-		}})
-	}
-	if len(changed) > 0 {
-		edits = append(edits, edit{"options", func(dryRun bool) error {
-			return s.setOptions(ctx, at, changed, in.Flag(acceptLoss.Name), dryRun)
-		}})
-	}
-	if next.Name != have.Name { // last, so that a request that has failed halfway can be repeated at the same path
-		edits = append(edits, edit{"name", func(dryRun bool) error {
-			_, err := call(ctx, s, renameOp, at, client.RenameRequest{To: next.Name, Force: in.Flag(noMajority.Name), DryRun: dryRun})
-			return err
-		}})
-	}
-	return next, applyEdits(edits, in.Flag(operation.DryRun.Name))
-}
-
-// setOptions sets options. Without mayDelete, it refuses those that would delete history or snapshots at once.
-func (s *service) setOptions(ctx context.Context, at operation.At, values option.Values, mayDelete, dryRun bool) error {
-	if values.MayDelete() && !mayDelete {
-		list, err := s.currentSnapshots(ctx, at)
-		if err != nil {
-			return err
-		}
-		if loss := values.Loss(&list, s.host.Server.Wall()); loss != "" {
-			return fault.Kind{Cause: client.CauseNeedsOverride, Next: "if nobody needs that, add the flag " + acceptLoss.Name}.New("this would delete " + loss)
-		}
-	}
-	q := values.Set()
-	q.DryRun = dryRun
-	_, err := call(ctx, s, setOp, at, q)
+	_, err := differences(nil, option.Of(want).Only(option.Except(option.Image)))
 	return err
 }
 
-// edit is the part of a PATCH that one operation carries out.
+// readAfterChange returns the volume t, or known if no master confirms its state. The change has succeeded either way.
+func (s *service) readAfterChange(ctx context.Context, t operation.Target, known client.VolumeResource) client.VolumeResource {
+	v, err := s.askMaster(ctx, t)
+	if err != nil {
+		return known
+	}
+	return v
+}
+
+// patchVolume compares the body with the volume, and changes what differs. A body that asks for one kind of
+// change needs no comparison, because a new option may be what gives the volume a master again.
+func (s *service) patchVolume(ctx context.Context, v *volume.Volume, want client.VolumeResource) (r client.VolumeResource, err error) {
+	in := operation.InputOf(ctx)
+	have := client.VolumeResource{Name: in.Target.Name}
+	direct := onlyEdit(&want) != "" && want.Name != have.Name
+	if !direct {
+		if have, err = s.readVolume(ctx, in.Target); err != nil {
+			return r, err
+		}
+	}
+	changed, err := changesOf(&have, &want)
+	if err != nil {
+		return r, err
+	}
+	if err := applyEdits(s.editsOf(ctx, in, v, &have, &want, changed, &r), in.DryRun); err != nil {
+		return r, err
+	}
+	if direct || r.Set != nil && len(r.Set.Members) > 0 && !in.DryRun {
+		t := in.Target
+		if r.Renamed != nil && !in.DryRun {
+			t.Name = want.Name
+		}
+		have = s.readAfterChange(ctx, t, have)
+	}
+	have.Name, have.SizeBytes = cmp.Or(want.Name, have.Name), cmp.Or(want.SizeBytes, have.SizeBytes)
+	have.Resized, have.Set, have.Renamed = r.Resized, r.Set, r.Renamed
+	option.Fill(&have, changed)
+	return have, nil
+}
+
+// editsOf returns the edits that turn have into want. They store their reports in r.
+func (s *service) editsOf(ctx context.Context, in *operation.Input, v *volume.Volume, have, want *client.VolumeResource, changed option.Values, r *client.VolumeResource) (edits []edit) {
+	if want.SizeBytes != nil && (have.SizeBytes == nil || *want.SizeBytes != *have.SizeBytes) {
+		edits = append(edits, edit{editSize, func(dryRun bool) error {
+			q := client.ResizeRequest{SizeBytes: *want.SizeBytes, IgnoreSpace: in.Has(operation.IgnoreSpace), NoMajority: in.Has(operation.NoMajority), DryRun: dryRun}
+			report, err := operation.UnlessStandby(s.resize)(ctx, v, q)
+			r.Resized = &report
+			return err
+		}})
+	}
+	if len(changed.Only(option.Settable)) > 0 || want.Origin != nil || want.Claim != nil {
+		edits = append(edits, edit{editOptions, func(dryRun bool) error {
+			loss, err := s.lossBy(ctx, in, v, changed)
+			if err != nil {
+				return err
+			}
+			q := changed.Set()
+			q.Origin, q.Claim, q.DryRun = want.Origin, want.Claim, dryRun
+			report, err := s.set(ctx, v, q)
+			report.Loss = loss
+			r.Set = &report
+			return err
+		}})
+	}
+	// A volume that was read and is sent back names its servers, and keeps them. Otherwise even the present number may
+	// need a step, such as the witness that an interrupted request has not added.
+	if changed[option.Copies] != "" || want.Copies != nil && want.Servers == nil && want.Witnesses == nil {
+		edits = append(edits, edit{editCopies, func(dryRun bool) error {
+			r.Set = cmp.Or(r.Set, new(have.Options()))
+			return s.setCopies(ctx, v, int(*want.Copies), dryRun, r.Set)
+		}})
+	}
+	if want.Name != "" && want.Name != have.Name { // last, so that a request that has failed halfway can be repeated at the same path
+		edits = append(edits, edit{editName, func(dryRun bool) error {
+			q := client.RenameRequest{To: want.Name, NoMajority: in.Has(operation.NoMajority), KeepShares: in.Has(keepShares), DryRun: dryRun}
+			report, err := s.renameForOperator(ctx, in.Target, q)
+			r.Renamed = &report
+			return err
+		}})
+	}
+	return edits
+}
+
+// lossBy names the history and the snapshots that new options delete. It refuses them unless the sender accepts that.
+func (s *service) lossBy(ctx context.Context, in *operation.Input, v *volume.Volume, values option.Values) (string, error) {
+	if !values.MayDelete() {
+		return "", nil
+	}
+	list, err := s.currentSnapshots(ctx, operation.At{Volume: v.Name(), ID: v.UUID()})
+	loss := values.Loss(&list, s.host.Server.Wall())
+	switch {
+	case in.Has(operation.AcceptLoss):
+		return loss, nil
+	case err == nil && loss != "":
+		return "", fault.Loss(loss)
+	}
+	return "", err
+}
+
+// edit is the part of a PATCH that is made at once.
 type edit struct {
 	what string
 	run  func(dryRun bool) error
@@ -146,7 +201,7 @@ func applyEdits(edits []edit, dryRun bool) error {
 	if dryRun || len(edits) > 1 {
 		for _, e := range edits {
 			if err := e.run(true); err != nil {
-				return orCause(client.CauseState, err)
+				return err
 			}
 		}
 	}
@@ -167,33 +222,20 @@ func applyEdits(edits []edit, dryRun bool) error {
 	return nil
 }
 
-func (s *service) deleteVolume(ctx context.Context, in *operation.Input, _ operation.None) (client.RemoveReport, error) {
-	q := client.RemoveRequest{Disconnect: in.Flag(disconnect.Name), NoMajority: in.Flag(noMajority.Name), DryRun: in.Flag(operation.DryRun.Name)}
-	found, err := s.locate(ctx, in.Target)
-	givesUp := q.NoMajority && fault.KindOf(err).Cause == client.CauseUnavailable
-	if err != nil && !givesUp {
-		return client.RemoveReport{}, err
+// aimRemoval decides what a DELETE may reach, before the request is forwarded.
+func (s *service) aimRemoval(ctx context.Context, in *operation.Input, next operation.Run) (any, error) {
+	switch {
+	case !client.ValidName(in.Target.Name) && !in.Has(operation.ForGood):
+		return nil, invalid("volume %q: %w", in.Target.Name, volume.ErrName)
+	case in.Has(onlyCopy):
+		in.Query.Set(relay.Passed, s.host.Server.ID().String())
+		return next(ctx, in)
 	}
-	at := operation.At{Volume: cmp.Or(found.Name, in.Target.Name), ID: cmp.Or(found.ID, in.Target.ID)}
-	if !in.Flag(acceptLoss.Name) {
-		if err := s.checkNoHold(ctx, at); err != nil {
-			return client.RemoveReport{}, err
-		}
-	}
-	return call(ctx, s, removeOp, at, q)
+	return s.certain(ctx, in, next)
 }
 
-// checkNoHold refuses the removal of a volume that has, or may have, a held snapshot.
-func (s *service) checkNoHold(ctx context.Context, at operation.At) error {
-	list, err := s.currentSnapshots(ctx, at)
-	if err != nil {
-		return operation.Unavailable(fmt.Errorf("look for held snapshots (the flag %s skips that): %w", acceptLoss.Name, err))
-	}
-	for _, b := range list.Bookmarks {
-		if b.Held {
-			kind := fault.Kind{Cause: client.CauseHeld, Next: "release the snapshot, or add the flag " + acceptLoss.Name}
-			return kind.New(fmt.Sprintf("volume %s has the held snapshot %s", at.Volume, b.Name))
-		}
-	}
-	return nil
+func (s *service) deleteVolume(ctx context.Context, t operation.Target, _ operation.None) (client.RemoveReport, error) {
+	in := operation.InputOf(ctx)
+	return s.remove(ctx, t, client.RemoveRequest{Copy: in.Has(onlyCopy), Disconnect: in.Has(disconnect), NoMajority: in.Has(operation.NoMajority),
+		AcceptLoss: in.Has(operation.AcceptLoss), AsPlatform: in.Has(asPlatform), DryRun: in.DryRun})
 }

@@ -20,6 +20,9 @@ func resourceOf(st *client.VolumeStatus) client.VolumeResource {
 				ids = append(ids, m.Server)
 			}
 		}
+		if m := st.Move; m != nil && m.From != m.To && slices.Contains(ids, m.From) { // the target counts once the source has left
+			ids = slices.DeleteFunc(ids, func(id string) bool { return id == m.To })
+		}
 		return ids
 	}
 	v := client.VolumeResource{Name: st.Name, UUID: st.UUID, State: st.State, SizeBytes: new(st.SizeBytes),
@@ -53,14 +56,20 @@ func differences(have, want option.Values) (option.Values, error) {
 
 // creationOf returns the request that creates want under that name.
 func creationOf(name string, want *client.VolumeResource) (q client.CreateRequest, err error) {
-	values, err := differences(nil, option.Of(want))
-	if err := cmp.Or(checkSameName(name, want.Name), checkNewName(name), err); err != nil {
+	if err := checkSameName(name, want.Name); err != nil {
 		return q, err
+	}
+	values := option.Of(want).Only(option.Except(option.Image)) // the creation checks the image
+	if err := values.Check(); err != nil {
+		return q, invalid("%w", err)
 	}
 	if want.SizeBytes == nil {
 		return q, invalid("size_bytes is required")
 	}
-	q.SizeBytes = *want.SizeBytes
+	if want.Origin != nil || want.Claim != nil {
+		return q, invalid("origin and claim are only for a PATCH")
+	}
+	q = client.CreateRequest{SizeBytes: *want.SizeBytes, Image: *cmp.Or(want.Image, new("")), Chosen: want.Chosen, CloneOf: want.CloneOf, DataBytes: want.DataBytes}
 	option.Fill(&q, values)
 	// A volume that was read has both its servers and the options by which they were chosen.
 	if q.Copies > 0 && q.Copies == len(q.Servers) {
@@ -70,32 +79,59 @@ func creationOf(name string, want *client.VolumeResource) (q client.CreateReques
 	return q, nil
 }
 
-// patchOf returns the volume have with the fields of want, and the options that change.
-func patchOf(have, want *client.VolumeResource) (next client.VolumeResource, changed option.Values, err error) {
+// The kinds of changes that a PATCH makes.
+const (
+	editSize    = "size"
+	editOptions = "options"
+	editCopies  = "number of copies"
+	editName    = "name"
+)
+
+// onlyEdit returns the kind of change for which the body of a PATCH asks, or "" if it has any other field too.
+func onlyEdit(want *client.VolumeResource) string {
+	options := option.Of(want)
+	if want.UUID != "" || want.Servers != nil || want.Witnesses != nil || want.Async != nil || len(options.Only(option.Settable)) < len(options) {
+		return ""
+	}
+	size, name, other := want.SizeBytes != nil, want.Name != "", len(options) > 0 || want.Origin != nil || want.Claim != nil
+	switch {
+	case size && !name && !other:
+		return editSize
+	case name && !size && !other:
+		return editName
+	case other && !size && !name:
+		return editOptions
+	}
+	return ""
+}
+
+// changesOf checks the body of a PATCH against the volume have, and returns the options that change.
+func changesOf(have, want *client.VolumeResource) (changed option.Values, err error) {
 	if want.UUID != "" && want.UUID != have.UUID {
-		return next, nil, invalid("volume %s has the uuid %s, but the body has %q", have.Name, have.UUID, want.UUID)
+		return nil, invalid("volume %s has the uuid %s, but the body has %q", have.Name, have.UUID, want.UUID)
+	}
+	if want.Chosen || want.CloneOf != "" || want.DataBytes != 0 {
+		return nil, invalid("chosen, clone_of and data_bytes are only for a PUT")
 	}
 	differ := func(have, want []string) bool {
 		return want != nil && !slices.Equal(slices.Sorted(slices.Values(have)), slices.Sorted(slices.Values(want)))
 	}
 	if differ(have.Servers, want.Servers) || differ(have.Witnesses, want.Witnesses) || differ(have.Async, want.Async) {
-		return next, nil, invalid(`servers, witnesses and async are changed by "blockrepl %s"`, option.ByMember)
+		return nil, invalid(`servers, witnesses and async are changed by "blockrepl %s"`, option.ByMember)
 	}
 	changed, err = differences(option.Of(have), option.Of(want).Only(option.Except(option.Servers, option.Witnesses, option.Async)))
 	if err != nil {
-		return next, nil, err
+		return nil, err
 	}
 	for _, o := range option.All {
-		if err := o.CheckSettable(); err != nil && changed[o.Name] != "" {
-			return next, nil, invalid("%w", err)
+		if err := o.CheckSettable(); err != nil && changed[o.Name] != "" && o.Name != option.Copies {
+			return nil, invalid("%w", err)
 		}
 	}
-	next = *have
-	next.Name = cmp.Or(want.Name, have.Name)
-	next.SizeBytes = cmp.Or(want.SizeBytes, have.SizeBytes)
-	option.Fill(&next, changed)
-	if next.Name != have.Name {
-		err = checkNewName(next.Name)
+	for _, name := range []string{option.Tags, option.Apart, option.OnDegraded} {
+		if changed[option.Copies] != "" && changed[name] != "" {
+			return nil, invalid("%s limits the choice of servers, so change it and copies one after the other", name)
+		}
 	}
-	return next, changed, err
+	return changed, err
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
@@ -33,12 +35,12 @@ func (s *service) create(ctx context.Context, t operation.Target, q client.Creat
 	if err == nil && (!q.DryRun || s.host.Server.Scope(ctx).HasName(name)) {
 		err = s.host.Server.CheckNamed(ctx, o.All())
 	}
-	o.NoMajority = q.Force || q.NoMajority
+	o.NoMajority = q.NoMajority
 	if err == nil && q.DryRun {
-		o, err = s.host.Server.PlanVolume(ctx, o, q.Force || q.IgnoreSpace)
+		o, err = s.host.Server.PlanVolume(ctx, o, q.IgnoreSpace)
 		o.UUID = record.VolumeID{}
 	} else if err == nil {
-		o, err = s.host.Server.CreateVolume(ctx, o, q.Force || q.IgnoreSpace)
+		o, err = s.host.Server.CreateVolume(ctx, o, q.IgnoreSpace)
 	}
 	if client.IsRefusal(err) && operation.FailureOf(err).Body.Cause == client.CauseUnclassified {
 		err = fault.Because(client.CauseState, err) // CreateVolume has removed what it had made
@@ -64,24 +66,19 @@ func (s *service) removesHere(t operation.Target) bool {
 }
 
 func (s *service) remove(ctx context.Context, t operation.Target, q client.RemoveRequest) (out client.RemoveReport, err error) {
-	skip := lifecycle.Override{Clients: q.Force || q.Disconnect, Majority: q.Force || q.NoMajority, Loss: q.Force || q.AcceptLoss}
-	forGood, doubt := false, ""
-	if v := s.host.Local(t); v != nil && !q.Copy {
-		for _, p := range s.host.Plugs {
-			if p.DiscardsAtOnce != nil {
-				discards, why := p.DiscardsAtOnce(ctx, v.ID())
-				forGood, doubt = forGood || discards, cmp.Or(doubt, why)
-			}
-		}
-	}
-	kept, err := s.host.Server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{Name: t.Name, ID: t.ID, Skip: skip, Copy: q.Copy, DryRun: q.DryRun})
-	if err != nil {
+	warning := s.warnOfFullDisks(ctx, t, &q)
+	loss := s.checkRemoval(ctx, t, &q)
+	sender, _ := access.From(ctx)
+	skip := lifecycle.Override{Clients: q.Disconnect, Majority: q.NoMajority, Loss: q.AcceptLoss && sender.Has(access.Override)}
+	// Any other refusal comes first, so that nobody accepts a loss for a removal that cannot run.
+	kept, err := s.host.Server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{Name: t.Name, ID: t.ID, Skip: skip, Copy: q.Copy, DryRun: q.DryRun || loss != nil})
+	if err := cmp.Or(err, loss); err != nil {
 		return out, err
 	}
 	out.Volume = t.Name
-	if kept && !forGood {
+	if kept {
 		out.KeptSeconds = int64(lifecycle.RemovedKept.Seconds())
-		out.Warning = doubt
+		out.Warning = warning
 	}
 	return out, nil
 }
@@ -116,11 +113,11 @@ func (s *service) restore(ctx context.Context, t operation.Target, q client.Rest
 		return out, err
 	}
 	if q.DryRun {
-		out.Volume, err = s.host.Server.Lifecycle().PlanRestore(ctx, t.Name, q.Force)
+		out.Volume, err = s.host.Server.Lifecycle().PlanRestore(ctx, t.Name, q.NoMajority)
 		out.Warning = reservation.Warning
 		return out, err
 	}
-	out.Volume, err = s.host.Server.Lifecycle().Restore(ctx, t.Name, q.Force)
+	out.Volume, err = s.host.Server.Lifecycle().Restore(ctx, t.Name, q.NoMajority)
 	reservation.End(ctx, err)
 	if err != nil {
 		return out, err
@@ -149,7 +146,7 @@ func (s *service) cordonWarning(name string, q *client.CreateRequest, members in
 	for _, e := range s.host.Server.Directory().Metadata().Servers() {
 		if members == 2 && len(q.Servers) == 0 && e.Cordon.Lasting && !e.Door {
 			return fmt.Sprintf("%s is cordoned, so %s has two copies and no witness, and does not fail over by itself; "+
-				"for a third vote: blockrepl volume member add %[2]s %[1]s --witness, then: blockrepl volume set %[2]s on_degraded=majority", e.ID, name)
+				"for a third vote: %v, then: %v", e.ID, name, finding.Run("volume member add", name, e.ID.String(), "--witness"), finding.Run("volume set", name, "on_degraded=majority"))
 		}
 	}
 	return ""

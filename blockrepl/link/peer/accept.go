@@ -32,6 +32,11 @@ func (ls *Links) accept(ln net.Listener) {
 		pause = backoffMin
 		ls.handshakes.enter(conn)
 		ls.wg.Go(func() {
+			if ls.cfg.Admit != nil && ls.cfg.Admit(ls.ctx, conn) != nil {
+				ls.handshakes.leave(conn)
+				conn.Close()
+				return
+			}
 			l, err := ls.handshake(conn, nil)
 			ls.handshakes.leave(conn) // in case the handshake failed early
 			if errors.Is(err, errGuest) {

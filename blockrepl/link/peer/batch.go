@@ -25,6 +25,9 @@ type batcher struct {
 
 var batches = sync.Pool{New: func() any { return new(make([]byte, 0, batchBytes+2*recordBytesTLS)) }}
 
+// NetConn returns the connection below, as that of tls.Conn does.
+func (b *batcher) NetConn() net.Conn { return b.Conn }
+
 func (b *batcher) Read(p []byte) (int, error) {
 	if b.in == nil {
 		if b.beforeRead != nil {

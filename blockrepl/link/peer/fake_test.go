@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer/peertest"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -120,6 +121,7 @@ type fakeVolume struct {
 
 func (v *fakeVolume) Tag() uint64                                            { return v.tag }
 func (v *fakeVolume) Concerns(record.ServerID) bool                          { return !v.aloof.Load() }
+func (v *fakeVolume) InSync() []roster.Server                                { return nil }
 func (v *fakeVolume) MayHaveClients() bool                                   { return v.used.Load() }
 func (v *fakeVolume) Leaving() *wire.Leaving                                 { return &wire.Leaving{Reason: "bye", Restart: true} }
 func (v *fakeVolume) CatchUpDelay(record.ServerID, record.Seq) time.Duration { return 0 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"golang.org/x/sys/unix"
@@ -32,6 +33,9 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 		VersionMin: wire.OldestVersion, VersionMax: wire.Version, Server: ls.cfg.Self,
 		Incarnation: ls.cfg.Incarnation, Nonce: ls.nonce, Cluster: ls.cfg.Cluster, Software: ls.cfg.Software,
 	}}
+	if ls.cfg.Upgraded != nil && ls.cfg.Upgraded() {
+		side.VersionMin = wire.Version
+	}
 	shake := wire.Accept
 	if p != nil {
 		side.Expect = p.id
@@ -67,7 +71,7 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 			return nil, errLeft
 		}
 	}
-	return p.install(ls, &Link{raw: raw, conn: conn, inc: theirs.Incarnation, version: version})
+	return p.install(ls, &Link{raw: raw, conn: conn, gauge: NewGauge(raw), inc: theirs.Incarnation, version: version})
 }
 
 // errGuest means that an accepted connection is not a link between servers, but a remote admin's connection or a
@@ -91,11 +95,7 @@ func (ls *Links) receive(raw, conn net.Conn) error {
 // to find, and the timers cost CPU (5 % of a 4 KiB write with three servers on one host).
 func unpace(conn net.Conn) {
 	t, ok := conn.(*net.TCPConn)
-	if !ok {
-		return
-	}
-	local, remote := t.LocalAddr().(*net.TCPAddr), t.RemoteAddr().(*net.TCPAddr)
-	if !remote.IP.IsLoopback() && !remote.IP.Equal(local.IP) {
+	if !ok || !staysOnHost(t) {
 		return
 	}
 	raw, err := t.SyscallConn()
@@ -105,6 +105,11 @@ func unpace(conn net.Conn) {
 	_ = raw.Control(func(fd uintptr) {
 		_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // always available, even unprivileged
 	})
+}
+
+func staysOnHost(t *net.TCPConn) bool {
+	local, remote := t.LocalAddr().(*net.TCPAddr), t.RemoteAddr().(*net.TCPAddr)
+	return remote.IP.IsLoopback() || remote.IP.Equal(local.IP)
 }
 
 // secure does the TLS handshake, when keys are configured.
@@ -174,7 +179,7 @@ func isAlert(err error) bool {
 func withClock(err error) error {
 	switch {
 	case expired(err):
-		return fmt.Errorf("%w; if this host's clock is wrong set it, else renew the certificate: blockrepl cert renew", err)
+		return finding.Errorf("%w; if this host's clock is wrong set it, else renew the certificate: %v", err, finding.Run("cert renew"))
 	case isAlert(err):
 		return fmt.Errorf("%w; the other server refused the TLS handshake, and its log says why: if it does not take this server's certificate, the certificate may be revoked, or the other server's clock may be wrong", err)
 	}

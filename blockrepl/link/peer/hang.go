@@ -20,11 +20,11 @@ func (ls *Links) AnnounceHang(d time.Duration) {
 	}
 }
 
-// hangMessage returns a message that says how long this server's journal has hung, or nil if the peer already knows or
-// cannot understand it. Only the link's watchdog calls hangMessage, and it must then send the message.
+// hangMessage returns a message that says how long this server's journal has hung, or nil if the peer already knows.
+// Only the link's watchdog calls hangMessage, and it must then send the message.
 func (l *Link) hangMessage() *wire.Hung {
 	d := l.links.hangsFor.Load()
-	if d == l.toldHang || !l.Can(wire.CanHearOfHang) {
+	if d == l.toldHang {
 		return nil
 	}
 	l.toldHang = d

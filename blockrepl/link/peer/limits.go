@@ -18,6 +18,10 @@ const (
 	// recordBytesTLS is the largest payload of a TLS record. batchBytes of records go out in one system call.
 	recordBytesTLS = 16 << 10
 	batchBytes     = 256 << 10
+	// peakKept is how long a Gauge remembers the longest wait, at least.
+	peakKept = time.Second
+	// meanSamples is about how many samples make a Gauge's mean wait.
+	meanSamples = 8
 	// writeTimeout bounds one write to a link. Beyond it the link is closed: the peer or the network hangs.
 	writeTimeout = 30 * time.Second
 

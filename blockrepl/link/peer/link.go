@@ -46,6 +46,8 @@ type Link struct {
 	heartbeatMonitor heartbeatMonitor
 	users            users
 	out              outbox
+	gauge            *Gauge
+	mergers          mergers
 
 	closing sync.Once
 	reason  string // set once, before the connection is closed
@@ -57,8 +59,8 @@ func (l *Link) Peer() record.ServerID { return l.server.id }
 // Session identifies the link among all links of this process.
 func (l *Link) Session() uint64 { return l.session }
 
-// Can reports whether the peer has a capability that servers of the previous release lack.
-func (l *Link) Can(c wire.Capability) bool { return c.In(l.version) }
+// Version is the protocol version that both servers speak on the link.
+func (l *Link) Version() uint16 { return l.version }
 
 // Since is when the link came up.
 func (l *Link) Since() replica.Time { return l.up }
@@ -73,6 +75,9 @@ func (l *Link) IsShaky() bool {
 	before := time.Duration(l.server.lasted.Load())
 	return before != 0 && before < limit && l.links.cfg.Clock().Sub(l.up) < limit
 }
+
+// Wait returns how long bytes have lately waited for the network before they were sent.
+func (l *Link) Wait() time.Duration { return l.gauge.Wait() }
 
 // Private reports whether the link is safe from forgery over the network: it uses TLS or stays on this host.
 func (l *Link) Private() bool { return private(l.conn) }
@@ -140,6 +145,7 @@ func (l *Link) run() {
 	close(quit)
 	others.Wait()
 	l.down()
+	l.mergers.close()
 	l.closeUsers()
 	l.server.lasted.Store(max(1, int64(l.links.cfg.Clock().Sub(l.up))))
 	l.server.link.CompareAndSwap(l, nil)
@@ -204,7 +210,7 @@ func (l *Link) dispatch(f wire.Frame) {
 	}
 	if v := l.links.cfg.Volume(f.Tag); v != nil {
 		l.admit(v)
-		v.Receive(l, f.Message)
+		l.receive(v, f.Message)
 	} else if sendsStatus {
 		l.replyMissingVolume(f.Tag, g)
 	} // otherwise drop the frame: it is a keep-alive, or is for a volume that this server lacks

@@ -12,6 +12,8 @@
 //	watch.go, heartbeat_monitor.go   its heartbeat, and the silence of the peer
 //	users.go             which volumes use a link
 //	outbox.go, writer.go the send queue and its writer
+//	gauge.go             how long bytes wait for a connection
+//	route.go, merge.go   records that one slave passes on to the others: the master's part, and the slaves'
 //	trouble.go           log and status for links that fail or flap
 package peer
 
@@ -40,9 +42,10 @@ type Config struct {
 	Cluster     string // must be equal on every server
 	Self        record.ServerID
 	Incarnation record.Incarnation // of this server's data directory
-	Software    string             // name and version, for display
+	Software    string             // see wire.Hello
 	Listen      string             // address
 	Servers     []ServerAddr       // this server may be among them
+	Upgraded    func() bool        // if it is set and returns true, servers of the previous release are refused
 
 	Timeout time.Duration // also the period at which unused links are checked
 	Silence time.Duration // the shortest silence after which a peer counts as silent; the limit can grow to Timeout. 0: Timeout
@@ -53,6 +56,8 @@ type Config struct {
 	Rand    func() uint64
 	Logger  *slog.Logger
 
+	// Admit, if not nil, may refuse an incoming connection before its handshake.
+	Admit func(context.Context, net.Conn) error
 	// Guest receives connections that negotiated another application protocol in the TLS handshake, or that showed
 	// a certificate for commands. It is nil if TLS offers no such protocol.
 	Guest func(net.Conn)
@@ -109,6 +114,7 @@ type Links struct {
 	at         string                       // the listen address; guarded by configMu
 	seeking    bool                         // this server also dials the peers that normally dial it; guarded by configMu
 	handshakes handshakes
+	routers    sync.Map       // of *router, by Volume
 	expired    loglimit.Lines // limits warnings about expired and revoked certificates, which anyone can present
 	// slots and stalledSlots limit the concurrent handshakes that a server of a large cluster starts. stalledSlots is
 	// for the peers whose last handshake timed out.
@@ -255,6 +261,14 @@ func (ls *Links) To(id record.ServerID) *Link {
 	return nil
 }
 
+// Wait is Link.Wait for the current link to a server, or 0.
+func (ls *Links) Wait(id record.ServerID) time.Duration {
+	if l := ls.To(id); l != nil {
+		return l.Wait()
+	}
+	return 0
+}
+
 // Incarnation returns the id of the data directory with which a peer last linked, or zero if it has never linked.
 func (ls *Links) Incarnation(id record.ServerID) record.Incarnation {
 	p := ls.others()[id]
@@ -287,7 +301,7 @@ func (ls *Links) session(to record.ServerID, session uint64) *Link {
 
 // Send queues a message on a session's link, or drops it if the session has ended. It never blocks.
 func (ls *Links) Send(to record.ServerID, session uint64, tag uint64, msg wire.Message) {
-	if l := ls.session(to, session); l != nil {
+	if l := ls.session(to, session); l != nil && !l.mergers.asksInVain(tag, msg) {
 		l.Send(tag, msg)
 	}
 }
@@ -306,6 +320,7 @@ func (ls *Links) Unstream(v Volume) {
 	for _, l := range ls.Up() {
 		l.out.unstream(v)
 	}
+	ls.routers.Delete(v)
 }
 
 // Forget drops all references to a stopped volume.

@@ -40,12 +40,13 @@ type outgoing struct {
 
 // cursor tracks how far a volume's records have been sent to this peer.
 type cursor struct {
-	v     Volume
-	epoch record.Epoch
-	next  record.Seq // the first record that has not been sent
-	end   record.Seq
-	ready bool        // Invariant: true iff it is in outbox.ready
-	delay *time.Timer // ends a delay of the catch-up; nil if not waiting
+	v       Volume
+	epoch   record.Epoch
+	next    record.Seq // the first record that has not been sent
+	end     record.Seq
+	rewinds int         // counts the calls of rewind
+	ready   bool        // Invariant: true iff it is in outbox.ready
+	delay   *time.Timer // ends a delay of the catch-up; nil if not waiting
 }
 
 func (o *outbox) init(overflow func(string)) {
@@ -76,6 +77,8 @@ func messageBytes(msg wire.Message) int64 {
 	switch m := msg.(type) {
 	case *wire.Forward:
 		n += recordBytes(m.Records)
+	case *wire.Passed:
+		n += recordBytes(m.Records)
 	case *wire.Fetched:
 		n += recordBytes(m.Records)
 	case *wire.ExtentData:
@@ -86,8 +89,6 @@ func messageBytes(msg wire.Message) int64 {
 		n += int64(8 * len(m.Hashes))
 	case *wire.BlockQuery:
 		n += int64(16*len(m.Extents) + 8*len(m.Hashes))
-	case *wire.Scrub:
-		n += int64(len(m.Body))
 	case *wire.Ask:
 		n += int64(len(m.Body))
 	case *wire.Answer:
@@ -142,6 +143,24 @@ func (o *outbox) unstream(v Volume) {
 		c.end = 0
 		delete(o.cursors, v)
 	}
+}
+
+// rewind makes a volume's cursor send an epoch's records again, beginning with from.
+func (o *outbox) rewind(v Volume, epoch record.Epoch, from record.Seq) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if c := o.cursors[v]; c != nil && c.epoch == epoch {
+		c.next = min(c.next, from)
+		c.rewinds++
+		o.queueLocked(c)
+	}
+}
+
+// queuedBytes returns the size of the control messages that wait.
+func (o *outbox) queuedBytes() int64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.bytes
 }
 
 // later pauses a cursor for d to pace a peer's catch-up, even if new records arrive. at is the copy that take returned;
@@ -217,7 +236,7 @@ func (o *outbox) take(dst []outgoing) (queue []outgoing, c *cursor, at cursor, o
 func (o *outbox) sent(c *cursor, at cursor, next record.Seq) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if c.next == at.next && c.epoch == at.epoch {
+	if c.next == at.next && c.epoch == at.epoch && c.rewinds == at.rewinds {
 		c.next = next
 	}
 	o.queueLocked(c)

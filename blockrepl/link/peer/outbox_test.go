@@ -37,8 +37,7 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 				t.Fatalf("record %d let it continue", end)
 			}
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if c, at = take(); c == nil {
 			t.Fatal("it does not continue after its wait")
 		}
@@ -54,8 +53,7 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 		if c, _ = take(); c == nil {
 			t.Fatal("moved while the writer looked at it, it waits")
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if len(o.ready) > 0 {

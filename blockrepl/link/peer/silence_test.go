@@ -53,6 +53,7 @@ func TestSilentHostIsReportedAndAFalseAlarmIsNotRepeated(t *testing.T) {
 			t.Fatal(err)
 		}
 		v, falls := b.volumes[0], b.Silent(mustID("a"))
+		time.Sleep(beatEvery / 2) // or each heartbeat would race with the monitor's tick of the same instant
 		beat(t, conn, time.Second)
 		time.Sleep(3 * beatEvery)
 		if got := v.silences(); got != nil || clock.IsClosed(falls) {

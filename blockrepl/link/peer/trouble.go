@@ -233,7 +233,7 @@ func (ls *Links) Advice(id record.ServerID) client.Advice {
 			finding.Asserting("the clocks are right", finding.Run("cert renew")))
 	case isDistrusted(err), isAlert(err): // the command is no step, because the directory of the CA is not known
 		return finding.Advise("%s and %s need the same ca-cert.pem, and valid certificates from that CA: "+
-			"replace the wrong one (blockrepl cert create --for-server ID=HOST), and reload its server", ls.cfg.Self, id)
+			"replace the wrong one ("+finding.Run("cert create", "--for-server", "ID=HOST").Text+"), and reload its server", ls.cfg.Self, id)
 	}
 	return finding.None
 }

@@ -46,6 +46,9 @@ func (ls *Links) newTunnel(p *server, raw, conn net.Conn) *tunnel {
 
 func (t *tunnel) Write(p []byte) (int, error) { return writeBatched(t.Conn, p) }
 
+// NetConn returns the connection below TLS.
+func (t *tunnel) NetConn() net.Conn { return t.raw }
+
 // BeforeSocketRead makes Read call f whenever it has used up the bytes that it has buffered, and so may have to wait.
 // It does nothing and returns false if the tunnel buffers nothing, because it has no TLS.
 func (t *tunnel) BeforeSocketRead(f func()) bool {

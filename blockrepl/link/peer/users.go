@@ -133,6 +133,7 @@ func (l *Link) forget(v Volume) {
 		delete(u.have, v.Tag())
 	}
 	u.mu.Unlock()
+	l.mergers.forget(v)
 	if used {
 		l.Send(v.Tag(), &wire.Quiesce{})
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -20,6 +21,9 @@ type Volume interface {
 	// MayHaveClients reports whether a client may be waiting for the volume, at any server. It is an estimate, which
 	// only decides the order of failovers. It never blocks.
 	MayHaveClients() bool
+	// InSync returns the servers that writes wait for, as far as this server knows. The slice is read-only. It never
+	// blocks.
+	InSync() []roster.Server
 	// Post queues an event, such as LinkUp or LinkDown, for the volume's loop. It never blocks.
 	Post(replica.Event)
 	// Receive handles a message from l. Nothing more is read from l until it returns.

@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/detour"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -36,13 +37,16 @@ func (l *Link) runWriter() {
 				data.Free() // w.Add has copied the data
 			}
 		}
+		l.gauge.Sample()
 		own = false
 		if c != nil {
 			var err error
-			if recs, own, err = l.addFrame(&w, c, at, recs); err != nil {
+			var sent wire.Message
+			if sent, recs, own, err = l.addFrame(&w, c, at, recs); err != nil {
 				l.Close(err.Error())
 				return
 			}
+			queue = append(queue, outgoing{msg: sent})
 		}
 		if w.Len() == 0 {
 			continue
@@ -54,6 +58,9 @@ func (l *Link) runWriter() {
 		if err != nil {
 			l.Close(l.broke(err))
 			return
+		}
+		for _, m := range queue {
+			detour.Release(m.msg)
 		}
 		for _, r := range recs {
 			if own {
@@ -67,28 +74,30 @@ func (l *Link) runWriter() {
 	}
 }
 
-// addFrame adds one Append for a cursor's volume and returns its records.
-func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Record) (recs []*record.Record, own bool, err error) {
+// addFrame adds one frame for a cursor's volume. It returns the frame's message, and the records that it has taken from
+// the volume.
+func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Record) (_ wire.Message, recs []*record.Record, own bool, err error) {
 	if at.next > at.end || at.delay != nil {
-		return dst, false, nil
+		return nil, dst, false, nil
 	}
 	if d := at.v.CatchUpDelay(l.server.id, at.next); d > 0 {
 		l.out.later(c, at, d)
-		return dst, false, nil
+		return nil, dst, false, nil
 	}
-	m, own, err := at.v.Frame(dst, at.epoch, at.next, at.end)
+	a, own, err := at.v.Frame(dst, at.epoch, at.next, at.end)
 	switch {
 	case errors.Is(err, ErrEpoch):
 		l.out.unstream(at.v)
-		return dst, false, nil
-	case err != nil || m == nil:
-		return dst, false, err
+		return nil, dst, false, nil
+	case err != nil || a == nil:
+		return nil, dst, false, err
 	}
+	m, last := l.route(at.v, detour.Frame{To: l.Peer(), Append: a, End: at.end, Fleeting: own})
 	if err := w.Add(at.v.Tag(), m); err != nil {
-		return m.Records, own, fmt.Errorf("send records from %d: %w", at.next, err)
+		return m, a.Records, own, fmt.Errorf("send records from %d: %w", at.next, err)
 	}
-	l.out.sent(c, at, m.Records[len(m.Records)-1].Seq+1)
-	return m.Records, own, nil
+	l.out.sent(c, at, last+1)
+	return m, a.Records, own, nil
 }
 
 // write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer. The

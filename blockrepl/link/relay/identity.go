@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"fmt"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -19,7 +18,7 @@ import (
 //	body     the identity as one line of JSON, and then the request's body
 //
 // A client cannot forge this form, although it chooses the method, the path and the body of a request that is
-// forwarded, because an HTTP method has no space. A server of 0.4.0 is sent no identities, and sends none.
+// forwarded, because an HTTP method has no space.
 
 const (
 	identityPrefix = "FOR "
@@ -28,46 +27,29 @@ const (
 	identifiedBodyMax = 128 << 10
 )
 
-// trustedLink is the part of a peer.Link that says whether the link carries identities.
-type trustedLink interface {
-	capable
-	Private() bool
-	Peer() record.ServerID
-}
-
-// addIdentity returns q with the identity of ctx. It refuses to ask a server of 0.4.0 for an identity that is limited
-// to projects, because that server would serve the request as an admin's.
-func addIdentity(ctx context.Context, l trustedLink, q *wire.Ask) (*wire.Ask, error) {
+// addIdentity returns q with the identity of ctx. Only a private link carries identities; see peer.Link.Private.
+func addIdentity(ctx context.Context, q *wire.Ask, private bool) *wire.Ask {
 	id, ok := access.From(ctx)
-	switch {
-	case !l.Can(wire.CanCarryIdentity) && id.Limited():
-		return nil, &UnreachableError{fmt.Sprintf("server %s runs an older version, which knows no projects", l.Peer()), "upgrade it", true}
-	case !ok || !l.Can(wire.CanCarryIdentity) || !l.Private() || len(q.Body) > identifiedBodyMax:
-		return q, nil
+	if !ok || !private || len(q.Body) > identifiedBodyMax {
+		return q
 	}
 	line, _ := json.Marshal(id) // an Identity always encodes, and JSON escapes every line break
-	return &wire.Ask{Method: identityPrefix + q.Method, Path: q.Path, Body: append(append(line, '\n'), q.Body...)}, nil
+	return &wire.Ask{Method: identityPrefix + q.Method, Path: q.Path, Body: append(append(line, '\n'), q.Body...)}
 }
 
 // takeIdentity undoes addIdentity. It returns the plain request, and a function that gives a context the sender's
-// identity. A request from a server of 0.4.0 counts as that server's own, because that server has checked its client.
-func takeIdentity(l trustedLink, q *wire.Ask) (*wire.Ask, func(context.Context) context.Context) {
-	as := func(id access.Identity) func(context.Context) context.Context {
-		return func(ctx context.Context) context.Context { return access.With(ctx, id) }
-	}
-	if !l.Can(wire.CanCarryIdentity) {
-		return q, as(access.OfServer(l.Peer().String()))
-	}
+// identity.
+func takeIdentity(q *wire.Ask, private bool) (*wire.Ask, func(context.Context) context.Context) {
 	method, identified := strings.CutPrefix(q.Method, identityPrefix)
 	if !identified {
 		return q, func(ctx context.Context) context.Context { return ctx }
 	}
 	line, body, _ := bytes.Cut(q.Body, []byte("\n"))
 	var id access.Identity
-	if err := json.Unmarshal(line, &id); err != nil || !l.Private() {
+	if err := json.Unmarshal(line, &id); err != nil || !private {
 		id = access.Identity{}
 	}
-	return &wire.Ask{ID: q.ID, Method: method, Path: q.Path, Body: body}, as(id)
+	return &wire.Ask{ID: q.ID, Method: method, Path: q.Path, Body: body}, func(ctx context.Context) context.Context { return access.With(ctx, id) }
 }
 
 // orServer returns ctx, with the identity of server if it has none. It is for calls only, which no client can send: a

@@ -12,7 +12,6 @@
 //	route.go    Route: declaring, calling and serving
 //	all.go      asking several servers
 //	encode.go   the bytes of a call
-//	previous.go the form of some calls for servers of 0.4.0
 //	identity.go for whom a request is sent
 //	errors.go   refusals and failures
 //	forward.go  an operator's requests
@@ -120,20 +119,14 @@ func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, allowe
 	if err := r.admit(ctx, l, q, allowed); err != nil {
 		return nil, &UnreachableError{err.Error(), admitAdvice, true}
 	}
-	q, unwrap, err := wrapFor(l, r.cfg.Self, q)
-	if err != nil {
-		return nil, fmt.Errorf("encode a request to server %s: %w", to, err)
-	}
-	if q, err = addIdentity(ctx, l, q); err != nil {
-		return nil, err
-	}
+	q = addIdentity(ctx, q, l.Private())
 	id, reply := r.answers.Ask()
 	defer r.answers.Drop(id)
 	q.ID = id
 	l.Send(0, q)
 	select {
 	case a := <-reply:
-		return unwrap(a), nil
+		return a, nil
 	case <-l.Done():
 		return nil, &NoReplyError{fmt.Errorf("the link to server %s broke before it answered", to)}
 	case <-ctx.Done():
@@ -200,8 +193,7 @@ func (r *Relay) serveFairly(ctx context.Context, from record.ServerID, h *handle
 // accept starts serving a peer's request, or rejects it.
 func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	back := caller{l, q.ID}
-	q, identify := takeIdentity(l, q)
-	q, wrap := unwrapFrom(l, q)
+	q, identify := takeIdentity(q, l.Private())
 	reject := func(status int, text, next string) {
 		back.answer(*refuse(status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused}))
 	}
@@ -236,7 +228,7 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 		}
 		return err == nil
 	}
-	serve := func(ctx context.Context) *wire.Answer { return wrap(r.serveFairly(identify(ctx), l.Peer(), h, in)) }
+	serve := func(ctx context.Context) *wire.Answer { return r.serveFairly(identify(ctx), l.Peer(), h, in) }
 	if longName != "" {
 		e := &longCall{asks: make(chan caller, 1), gone: make(chan struct{}, 1)}
 		r.long.served.Store(longName, e)

@@ -46,7 +46,7 @@ type question struct {
 	Space Flag `json:"space,omitzero"`
 }
 
-// wantForm checks that a call is sent as sent, which is what 0.4.0 sends, and that its answer travels as answered.
+// wantForm checks that a call is sent as sent, which is what the previous release sends, and that its answer travels as answered.
 func wantForm[Request any](t *testing.T, rt Route[Request, int], q Request, sent, answered string) {
 	t.Helper()
 	relays := cluster()

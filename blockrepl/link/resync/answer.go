@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
@@ -141,7 +142,7 @@ func (a *Answerer) answer(l Transport, m *query) error {
 		a.send(l, out)
 		return nil
 	}
-	c := comparison{Answerer: a}
+	c := comparison{Answerer: a, wait: l.Wait()}
 	err := c.compareAll(m, out)
 	if errors.Is(err, image.ErrNoSpace) || a.ctx.Err() != nil {
 		return nil // the peer retries, and succeeds once this image has space for its unfinished writes
@@ -212,7 +213,8 @@ func (a *Answerer) narrow(err error) error {
 // comparison holds the state of the comparison that answers one query.
 type comparison struct {
 	*Answerer
-	lost repair.Set // the damaged blocks found so far that no copy in sync has
+	wait time.Duration // how long the answer will wait for the network
+	lost repair.Set    // the damaged blocks found so far that no copy in sync has
 }
 
 // compareAll adds the differing blocks of all parts of a query to out. The reads count as one step of the pacer, which
@@ -295,7 +297,7 @@ func (a *comparison) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64
 		if k.Zero {
 			continue
 		}
-		k.Codec, k.Data = record.Pack(data[k.Offset-off:][:k.Length])
+		k.Codec, k.Data = record.PackUpTo(data[k.Offset-off:][:k.Length], max(record.CodecS2, record.CodecFor(a.wait, windowBytes)))
 		taken = taken || k.Codec == record.CodecNone
 	}
 	return nil

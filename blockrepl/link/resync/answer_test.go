@@ -217,3 +217,19 @@ func TestUnanswerableQueryIsReportedUntilItSucceeds(t *testing.T) {
 		t.Errorf("stuck is still %v: %s", peer, why)
 	}
 }
+
+func TestAnswerThatWillWaitForTheNetworkGetsZstd(t *testing.T) {
+	ours, theirs := openImage(t, windowBytes), openImage(t, windowBytes)
+	data := bytes.Repeat([]byte("resync. "), Block/8)
+	apply(t, ours, image.Change{Kind: record.KindWrite, Len: Block, Data: data})
+	for wait, want := range map[time.Duration]record.Codec{0: record.CodecS2, time.Second: record.CodecZstd} {
+		out := &wire.ExtentData{}
+		err := (&comparison{Answerer: newAnswerer(t, &source{}, ours), wait: wait}).compare(queryOf(t, theirs, windowBytes), out)
+		if err != nil || len(out.Chunks) != 1 || out.Chunks[0].Codec != want {
+			t.Fatalf("with a wait of %v the answer is %+v, %v", wait, out.Chunks, err)
+		}
+		if got, _, err := changeOf(&out.Chunks[0], 0, windowBytes, nil); err != nil || !bytes.Equal(got.Data, data) {
+			t.Errorf("%v: the chunk has other bytes: %v", want, err)
+		}
+	}
+}

@@ -95,9 +95,6 @@ func (c *copying) changeQuery(x record.Extent) ChangeQuery {
 // askChanges asks the master for a page of changed blocks, and returns it with its validated entries. It retries until
 // the master answers or the resync is canceled.
 func (c *copying) askChanges(ctx context.Context, q ChangeQuery) (page ChangePage, list []changes.Entry, err error) {
-	if c.task.AskChanges == nil {
-		return page, nil, doubt("the master runs an older version, which keeps no record of changes")
-	}
 	for {
 		if page, err = c.task.AskChanges(ctx, q); err == nil {
 			break

@@ -162,7 +162,6 @@ func TestDoubtEndsACopyBeforeItWrites(t *testing.T) {
 	table.Set(sums.Update{Hi: 1, Fill: sums.Of(0, noise(rnd, page))}) // of the image that it has replaced
 	blank.UseSums(table)
 	for what, adjust := range map[string]func(*Task, *target){
-		"an older master":       func(o *Task, _ *target) { o.AskChanges = nil },
 		"a later number":        func(o *Task, _ *target) { o.Known.Seq = master.last + 1 },
 		"a record that is late": func(o *Task, _ *target) { o.Base++ },
 		"a damaged image":       func(_ *Task, v *target) { v.distrusted = errors.New("damaged") },
@@ -201,26 +200,9 @@ func TestNewCopyOfAThinImageIsAsThin(t *testing.T) {
 	if p := PageOf(fresh.record, ChangeQuery{Since: blocks - 1, Through: blocks, Hi: 1 << 40}); len(p.Entries) == 0 {
 		t.Errorf("the new copy does not know the last change: %+v", p)
 	}
-	// A master of 0.4.0 lists no short holes, and sends whole Blocks.
-	beside := newRecorded(t, master.img.Size())
-	synctest.Test(t, func(t *testing.T) {
-		var answers Answers
-		v := newTarget(beside.img)
-		newCopier(t, v, &answers, newJobs()).Submit(v.task(master.img.Size(), withoutHoles(&answers, func(q *wire.HashQuery) {
-			m := &wire.ExtentData{ID: q.ID, Epoch: q.Epoch, Offset: q.Offset, Length: q.Length}
-			for off := q.Offset; off < q.Offset+q.Length; off += 512 << 10 {
-				m.Chunks = append(m.Chunks, wire.Chunk{Offset: off, Length: Block, Data: make([]byte, Block)})
-				_ = master.img.ReadAt(m.Chunks[len(m.Chunks)-1].Data, off) // the images are compared below
-			}
-			answers.Deliver(q.ID, m)
-		})))
-		<-v.over
-	})
-	for _, c := range []*recorded{fresh, beside} {
-		wantSameData(t, master.img, c.img)
-		if got, err := c.img.Usage(); err != nil || got.Allocated > want.Allocated*11/10 {
-			t.Errorf("the copy takes %d bytes, and the master %d (%v)", got.Allocated, want.Allocated, err)
-		}
+	wantSameData(t, master.img, fresh.img)
+	if got, err := fresh.img.Usage(); err != nil || got.Allocated > want.Allocated*11/10 {
+		t.Errorf("the copy takes %d bytes, and the master %d (%v)", got.Allocated, want.Allocated, err)
 	}
 }
 

@@ -46,8 +46,7 @@ type Task struct {
 	Gate   *pacer.Gate           // may be nil
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
-	// AskBlocks and AskChanges are nil if the source lacks the capability wire.CanListChanges. If the source has it,
-	// all Helpers must have it too.
+	// AskBlocks sends the source a query about scattered extents. AskChanges asks it which blocks have changed.
 	AskBlocks  func(*wire.BlockQuery)
 	AskChanges func(context.Context, ChangeQuery) (ChangePage, error)
 	// Record is this server's record of changed blocks. It may be nil.

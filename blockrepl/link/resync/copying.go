@@ -205,11 +205,7 @@ func (c *copying) clear(ctx context.Context, x record.Extent) error {
 
 // write applies a difference to the image.
 func (c *copying) write(ch image.Change) error {
-	list := []image.Change{ch}
-	if ch.Kind == record.KindWrite { // split off blocks of zeroes, because a master of 0.4.0 sends them as data
-		list = image.Writes(ch.Data, ch.Off, true)
-	}
-	if err := c.v.Await(c.ctx, func() error { return c.img.Apply(list) }); err != nil {
+	if err := c.v.Await(c.ctx, func() error { return c.img.Apply([]image.Change{ch}) }); err != nil {
 		return err
 	}
 	c.sent.Add(ch.Len)
@@ -253,8 +249,8 @@ func (c *copying) hashWindow(w *window) error {
 	return nil
 }
 
-// portions splits p into windows, each for one query. A window gathers several short extents if the source understands
-// BlockQuery. While clients are active the windows are smaller, because the clients' records queue behind an answer on
+// portions splits p into windows, each for one query. A window gathers several short extents.
+// While clients are active the windows are smaller, because the clients' records queue behind an answer on
 // the link.
 func (c *copying) portions(p plan) iter.Seq[*window] {
 	return func(yield func(*window) bool) {
@@ -271,7 +267,7 @@ func (c *copying) portions(p plan) iter.Seq[*window] {
 				w.bytes += part.Len()
 				w.len = part.Hi - w.off
 				x.Lo = part.Hi
-				if w.bytes < limit && len(w.extents) < extentsMax && c.task.AskBlocks != nil {
+				if w.bytes < limit && len(w.extents) < extentsMax {
 					continue
 				}
 				if !yield(w) {

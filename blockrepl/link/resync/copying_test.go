@@ -99,11 +99,14 @@ func TestCopySurvivesLostQueries(t *testing.T) {
 		l := newLink("b", func(msg wire.Message) { m := msg.(*wire.ExtentData); answers.Deliver(m.ID, m) })
 		asked := 0
 		c := newCopier(t, v, &answers, newJobs())
-		c.Submit(v.task(size, func(q *wire.HashQuery) {
+		ask := func(q *query) {
 			if asked++; !lost[asked%len(lost)] {
-				a.Ask(l, q)
+				a.enqueue(l, q)
 			}
-		}))
+		}
+		o := v.task(size, func(q *wire.HashQuery) { ask(ofHashes(q)) })
+		o.AskBlocks = func(q *wire.BlockQuery) { ask(ofBlocks(q)) }
+		c.Submit(o)
 		<-v.over
 		if v.failed != nil {
 			t.Fatal(v.failed)

@@ -15,6 +15,8 @@
 package resync
 
 import (
+	"time"
+
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -23,6 +25,7 @@ import (
 type Transport interface {
 	Peer() record.ServerID
 	Send(tag uint64, msg wire.Message) // queues a message about the volume with that tag; never blocks
+	Wait() time.Duration               // how long bytes have lately waited for the network
 	Close(reason string)
 	Done() <-chan struct{} // closed when the link has ended
 }

@@ -42,6 +42,7 @@ func newLink(peer string, hear func(wire.Message)) *fakeTransport {
 
 func (l *fakeTransport) Peer() record.ServerID           { return l.peer }
 func (l *fakeTransport) Send(_ uint64, msg wire.Message) { l.hear(msg) }
+func (l *fakeTransport) Wait() time.Duration             { return 0 }
 func (l *fakeTransport) Done() <-chan struct{}           { return l.done }
 
 func (l *fakeTransport) Close(reason string) {

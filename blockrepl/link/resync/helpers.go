@@ -23,7 +23,7 @@ import (
 //	              committed, and before each later read it waits until it has applied all that is.
 //
 // Only the master reports defects (lost or unverified blocks). A helper declines a window in which it has any, and is not
-// asked at all while the master reports some. A slave of 0.3.0 ignores the queries, and so never gets a window.
+// asked at all while the master reports some.
 
 // Helper sends resync queries to a slave in sync, which shares the master's work of supplying blocks.
 type Helper struct {
@@ -117,7 +117,7 @@ func (c *copying) probe(ctx context.Context, h Helper) record.Seq {
 func (a *Answerer) help(l Transport, m *query) {
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset}
 	if !m.holes {
-		c := comparison{Answerer: a}
+		c := comparison{Answerer: a, wait: l.Wait()}
 		err := c.compareAll(m, out)
 		a.reportDefects(out, c.lost, m.extents()...)
 		if _, defects := splitDefects(out.Chunks); err == nil && len(defects) == 0 {

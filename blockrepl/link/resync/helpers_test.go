@@ -67,7 +67,8 @@ func TestHelpersSupplyOnlyWhatTheyCanVouchFor(t *testing.T) {
 		apply(t, im, image.Change{Kind: record.KindTrim, Len: size}) // gives the holes their sums
 	}
 	for off := int64(0); off < size; off += windowBytes {
-		apply(t, right, image.Change{Kind: record.KindWrite, Off: off, Len: Block, Data: noise(rnd, Block)})
+		data := append(noise(rnd, Block), bytes.Repeat([]byte("x"), windowBytes-Block)...) // without holes, so that each window needs a query
+		apply(t, right, image.Change{Kind: record.KindWrite, Off: off, Len: windowBytes, Data: data})
 	}
 	want := content(t, right)
 	for name, c := range map[string]struct {
@@ -92,7 +93,9 @@ func TestHelpersSupplyOnlyWhatTheyCanVouchFor(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var answers Answers
 				v, began := newTarget(copied), time.Now()
-				o := v.task(size, c.master.link(t, right, &answers).Ask)
+				master := c.master.link(t, right, &answers)
+				o := v.task(size, master.Ask)
+				o.AskBlocks = master.AskBlocks
 				o.High, o.Helpers = 40, []Helper{c.helper.link(t, theirs, &answers)}
 				c.master.delay = time.Millisecond // a probe ends first
 				newCopier(t, v, &answers, newJobs()).Submit(o)

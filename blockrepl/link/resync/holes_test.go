@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -42,24 +44,33 @@ func textAt(t *testing.T, im *image.Image, off int64) string {
 	return string(bytes.TrimRight(p, "\x00"))
 }
 
-// copyByHoles copies from an offset on, and returns the queries. see may change or delay each answer.
+// copyByHoles copies from an offset on, and returns a query for each extent that was asked for.
+// see may change or delay each answer to a HashQuery.
 func copyByHoles(t *testing.T, v *target, master *image.Image, from int64, see func(*Copier, *wire.ExtentData)) (asked []*wire.HashQuery) {
 	var answers Answers
 	a, c := newAnswerer(t, &source{}, master), newCopier(t, v, &answers, newJobs())
+	var scattered sync.Map // the ids of the BlockQuery messages
 	l := newLink("b", func(msg wire.Message) {
 		m := msg.(*wire.ExtentData)
-		if see != nil {
+		if _, skip := scattered.Load(m.ID); see != nil && !skip {
 			see(c, m)
 		}
 		answers.Deliver(m.ID, m)
 	})
 	o := v.task(master.Size(), func(q *wire.HashQuery) {
-		if asked = append(asked, q); len(asked) == 1000 {
+		if asked = append(asked, q); len(asked) >= 1000 {
 			t.Error("holes are compared")
 			v.fail(nil)
 		}
 		a.Ask(l, q)
 	})
+	o.AskBlocks = func(q *wire.BlockQuery) {
+		for _, part := range ofBlocks(q).parts {
+			asked = append(asked, &part)
+		}
+		scattered.Store(q.ID, true)
+		a.AskBlocks(l, q)
+	}
 	o.From = from
 	c.Submit(o)
 	<-v.over
@@ -130,7 +141,7 @@ func TestRandomImagesAreCopiedByHoles(t *testing.T) {
 }
 
 func TestTimeLeftCountsData(t *testing.T) {
-	master := thinImage(t, "data", 8<<40, 9<<40, 10<<40, 11<<40)
+	master := thinImage(t, strings.Repeat("x", windowBytes), 8<<40, 9<<40, 10<<40, 11<<40)
 	v := newTarget(thinImage(t, ""))
 	synctest.Test(t, func(t *testing.T) {
 		v.over = make(chan struct{})
@@ -145,7 +156,7 @@ func TestTimeLeftCountsData(t *testing.T) {
 				got, _ = c.Progress()
 			}
 		})
-		if got.Left != 3*time.Second || got.Done != 8<<40+image.BlockBytes || got.Total != thinSize {
+		if got.Left != 3*time.Second || got.Done != 8<<40+windowBytes || got.Total != thinSize {
 			t.Errorf("after one of four seconds the progress is %+v", got)
 		}
 	})

@@ -56,24 +56,12 @@ func (rt route[Request, Answer]) offer(r *relay.Relay, called func(context.Conte
 		if err != nil {
 			return none, err
 		}
-		type result struct {
-			answer Answer
-			err    error
-		}
-		done := make(chan result, 1)
-		rt.start(s, relay.CallOf(ctx).From, q, func(a Answer, err error) { done <- result{a, err} })
-		select {
-		case got := <-done:
-			return got.answer, got.err
-		case <-ctx.Done(): // do not wait for the handler, because the links must be able to stop while a disk hangs
-			return none, ctx.Err()
-		}
+		return rt.runForPeer(ctx, s, q)
 	})
 }
 
-// start runs a peer's request in the background, where Stop waits for it. It calls reply once, and does not block.
-func (rt route[Request, Answer]) start(s *Scrubber, from record.ServerID, q Request, reply func(Answer, error)) {
-	var none Answer
+// runForPeer runs a peer's request in the background, where Stop waits for it, and returns its answer.
+func (rt route[Request, Answer]) runForPeer(ctx context.Context, s *Scrubber, q Request) (none Answer, err error) {
 	slots := s.steps
 	if rt.name == fetchRoute.name { // fetches have their own slots, because scrub steps wait for fetches and could otherwise starve them
 		slots = s.fetches
@@ -81,18 +69,30 @@ func (rt route[Request, Answer]) start(s *Scrubber, from record.ServerID, q Requ
 	select {
 	case slots <- struct{}{}:
 	default:
-		reply(none, errors.New("it is busy"))
-		return
+		return none, errors.New("it is busy")
 	}
+	type result struct {
+		answer Answer
+		err    error
+	}
+	done := make(chan result, 1)
+	from := relay.CallOf(ctx).From
 	started := s.jobs.Go(func(ctx context.Context) {
 		defer func() { <-slots }()
 		ctx, cancel := context.WithTimeout(ctx, stepWait)
 		defer cancel()
-		reply(rt.run(ctx, s, from, q))
+		a, err := rt.run(ctx, s, from, q)
+		done <- result{a, err}
 	})
 	if !started {
 		<-slots
-		reply(none, errors.New("it is stopping"))
+		return none, errors.New("it is stopping")
+	}
+	select {
+	case got := <-done:
+		return got.answer, got.err
+	case <-ctx.Done(): // do not wait for the handler, because the links must be able to stop while a disk hangs
+		return none, ctx.Err()
 	}
 }
 

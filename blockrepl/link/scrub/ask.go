@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -135,7 +134,7 @@ type settlement struct {
 	Take    []take     `json:"take,omitempty"`
 	Decided repair.Set `json:"decided,omitempty"` // blocks that are no longer in dispute
 	Dispute Dispute    `json:"dispute,omitzero"`
-	// Altered lists the blocks that any of the copies must overwrite with the winner's. Servers of 0.4.0 ignore it.
+	// Altered lists the blocks that any of the copies must overwrite with the winner's.
 	Altered repair.Set `json:"altered,omitempty"`
 }
 
@@ -201,12 +200,8 @@ func (rt route[Request, Answer]) send(ctx context.Context, s *Scrubber, to recor
 	if to == s.self {
 		return rt.run(ctx, s, to, q)
 	}
-	l := s.v.Link(to)
-	if l == nil {
+	if !s.v.Linked(to) {
 		return a, errNoLink
-	}
-	if !l.Can(wire.CanCallByPath) {
-		return rt.sendAsMessage(ctx, s, l, q)
 	}
 	return rt.relayed().On(s.v.Identity()).Call(ctx, s.relay, to, q)
 }

@@ -205,7 +205,7 @@ func (s *Scrubber) retryDueLocked(p Position) bool {
 	now := time.Now()
 	seen := repairConditions{applied: p.Applied}
 	for _, id := range roster.Without(p.Roster.Copies(), s.self) {
-		if s.v.Link(id) != nil {
+		if s.v.Linked(id) {
 			seen.links++
 		}
 	}

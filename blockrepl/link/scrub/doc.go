@@ -6,7 +6,7 @@
 //	verify.go  a scrub on request, and its report
 //	settle.go  the vote where digests differ or sums (checksums) are missing
 //	answer.go  this copy's side of all three
-//	ask.go     the calls between copies; previous.go has their form for servers of 0.4.0
+//	ask.go     the calls between copies
 //	chores.go  starts scrubs when they are due, retries lost blocks, reports repairs
 //	declare.go tells the backups that a repair has changed content without a record
 //	disk.go    the image, in the terms of package repair
@@ -31,16 +31,15 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Volume is a Scrubber's view of its volume.
 type Volume interface {
-	// Identity, Position and Link do not block.
+	// Identity, Position and Linked do not block.
 	Identity() (name string, id record.VolumeID)
 	Position() Position
-	Link(record.ServerID) Transport // returns nil if the link to that server is down
+	Linked(record.ServerID) bool
 
 	Pause() // stops applying records to the image until Resume, which must come soon
 	Resume()
@@ -80,12 +79,4 @@ type Position struct {
 // record numbers of both are comparable.
 func (p Position) continues(next Position) bool {
 	return p.Consistent && next.Consistent && p.Epoch == next.Epoch && p.Resets == next.Resets
-}
-
-// Transport is a connection to one peer.
-type Transport interface {
-	Peer() record.ServerID
-	Can(wire.Capability) bool
-	Send(tag uint64, msg wire.Message) // never waits
-	Done() <-chan struct{}             // closed when the link has ended
 }

@@ -15,7 +15,7 @@ import (
 // checksums and patches (sums.Patch) from the other copies. Goes to: the image, so that a former copy can still repair
 // the blocks when all copies that met the damage have been replaced.
 
-// patchesRoute asks what a copy knows about the right content of a range. Release 0.5.0 refuses it.
+// patchesRoute asks what a copy knows about the right content of a range.
 var patchesRoute = route[fetch, patchList]{"patches", fetchWait}
 
 // patchesBytes bounds the written blocks in one patchList; the rest needs another call.

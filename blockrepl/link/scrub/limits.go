@@ -18,6 +18,8 @@ const (
 	retryPause  = 50 * time.Millisecond
 	// relapsesMax is how often a block that is still damaged after its repair is written again; then the copy fails.
 	relapsesMax = 2
+	// outagesMax is how often a repair starts again after read errors that have passed; then its blocks wait for a retry.
+	outagesMax = 2
 	// mendsMax bounds a volume's concurrent repairs for readers; further ones wait.
 	mendsMax = 4
 	// lagMax bounds the journal records that are replayed on a peer's bytes to bring them to this copy's record number.

@@ -113,7 +113,7 @@ func (s *Scrubber) mend(ctx context.Context, damaged repair.Set, how repairWait)
 
 // mendPiece repairs the damaged blocks of x, and records those that are left.
 func (s *Scrubber) mendPiece(ctx context.Context, x record.Extent, how repairWait, until time.Time) repair.Set {
-	for relapses := 0; ; {
+	for relapses, outages := 0, 0; ; {
 		left, sure, err := s.attempt(ctx, x, how)
 		if errors.Is(err, errRelapse) && relapses < relapsesMax {
 			relapses++
@@ -128,9 +128,32 @@ func (s *Scrubber) mendPiece(ctx context.Context, x record.Extent, how repairWai
 		if len(left) > 0 && !sure && !s.Lost(left) && time.Now().Before(until) && s.v.Position().Consistent && clock.Sleep(ctx, retryPause) {
 			continue
 		}
+		if sure && !how.applier && !s.Lost(left) && s.readsAgain(left) {
+			if outages < outagesMax {
+				outages++
+				continue
+			}
+			sure = false
+		}
 		s.record(x, left, sure && !how.applier)
 		return left
 	}
+}
+
+// readsAgain waits until the unreadable blocks in left are readable or known to be bad sectors. It reports false only if
+// all are bad sectors, and so may count as lost.
+func (s *Scrubber) readsAgain(left repair.Set) bool {
+	for _, x := range left {
+		found, err := s.img.Inspect(make([]byte, x.Len()), x.Lo, true)
+		if err != nil || found.Damage == nil {
+			return true
+		}
+		unreadable := repair.Set(found.Damage.Unreadable)
+		if bad, err := s.img.Confirm(unreadable); err != nil || bad.Bytes() < unreadable.Bytes() {
+			return true
+		}
+	}
+	return false
 }
 
 // record stores that the blocks in left are the only damaged ones within x. They count as lost if lost is set or they

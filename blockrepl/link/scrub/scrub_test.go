@@ -39,7 +39,7 @@ func (unlinked) Position() Position {
 	return Position{Roster: &roster.Roster{Members: []roster.Member{a, b}}, Epoch: record.Epoch{Counter: 1, Server: master}, Consistent: true}
 }
 
-func (unlinked) Link(record.ServerID) Transport          { return nil }
+func (unlinked) Linked(record.ServerID) bool             { return false }
 func (unlinked) Reach(context.Context, record.Seq) error { return nil }
 func (unlinked) Pause()                                  {}
 func (unlinked) Resume()                                 {}
@@ -166,7 +166,7 @@ func TestStoredDebtOfAScrubIsRead(t *testing.T) {
 	}
 }
 
-// A server of 0.4.0 hashes the holes of a window too, and compares its hashes with ours.
+// Another copy may store zeroes where this one has holes, and compares its hashes with ours.
 func TestBallotOfAThinWindowHasTheHashesOfAllItsBlocks(t *testing.T) {
 	img := open(t, filepath.Join(t.TempDir(), "img"), sumstest.New(), true)
 	x, model := record.Extent{Lo: dataAt, Hi: dataAt + 2*pieceBytes}, make([]byte, 2*pieceBytes)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
-	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -97,7 +96,6 @@ func NewSlots() *Slots { return &Slots{make(chan struct{}, 1)} }
 // Options configures a Scrubber.
 type Options struct {
 	Self   record.ServerID
-	Tag    uint64
 	Volume Volume
 	Relay  *relay.Relay
 	Image  *image.Image // nil on a server without a copy
@@ -117,7 +115,6 @@ type Options struct {
 // there is work, and Stop ends them.
 type Scrubber struct {
 	self  record.ServerID
-	tag   uint64
 	v     Volume
 	relay *relay.Relay
 	img   *image.Image
@@ -134,9 +131,8 @@ type Scrubber struct {
 	scrubbing, vetting, retrying, saver, probing, checkingSnapshots *jobs.Job
 
 	handlers              map[string]any // a handler for the name of each route
-	replies               pending.Answers[[]byte]
-	mends, fetches, steps chan struct{} // semaphores for readers' repairs, for peers' fetches, and for peers' scrub steps
-	saving                chan struct{} // held while the state is stored
+	mends, fetches, steps chan struct{}  // semaphores for readers' repairs, for peers' fetches, and for peers' scrub steps
+	saving                chan struct{}  // held while the state is stored
 
 	mu         sync.Mutex // guards the fields below; never held while blocking
 	state      State
@@ -157,7 +153,7 @@ type Scrubber struct {
 
 // New returns the Scrubber of a copy.
 func New(o Options) *Scrubber {
-	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, relay: o.Relay, img: o.Image, slots: o.Slots, gate: o.Gate, log: o.Logger, state: o.Saved, resumed: o.Saved.Next, heard: time.Now(),
+	s := &Scrubber{self: o.Self, v: o.Volume, relay: o.Relay, img: o.Image, slots: o.Slots, gate: o.Gate, log: o.Logger, state: o.Saved, resumed: o.Saved.Next, heard: time.Now(),
 		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
 		rotting: map[record.ServerID]time.Time{}}
 	s.altering = o.Altering

@@ -108,7 +108,7 @@ func Sum(disks []client.DiskStatus) (sum client.DiskSpace) {
 
 func addUse(to, s *client.DiskSpace) {
 	to.ImageBytes += s.ImageBytes
-	to.BookmarkBytes += s.BookmarkBytes
+	to.SnapshotBytes += s.SnapshotBytes
 	to.JournalBytes += s.JournalBytes
 	to.RemovedBytes += s.RemovedBytes
 	to.PromisedBytes += s.PromisedBytes

@@ -35,6 +35,8 @@ func cluster(text string, volumes ...client.ClusterVolume) *client.ClusterStatus
 				d.Overcommit = float64(n)
 			case "grew":
 				d.GrowthBytes = n * mib
+			case "hour":
+				d.HourGrowthBytes = n * mib
 			case "store":
 				d.Store = value
 			case "zone":
@@ -154,6 +156,7 @@ func TestLossOfTheLargestServerFollowsTheRulesOfHealing(t *testing.T) {
 		{"a zone=1; b zone=2; c zone=1", two(&client.Placement{Apart: "zone"}), "same zone"},
 		{"a; b; c down; d draining; e door", two(nil), "2 of its 3 copies would not fit"},
 		{"a; b; w", []client.ClusterVolume{volume("v", "a b", "w", 30, nil)}, "would fit"},
+		{"a; b; c", []client.ClusterVolume{volume("v", "a b c", "", 30, nil)}, ""},
 		{"a; b; c old", two(nil), ""},
 		{"a; b; c", nil, ""},
 	} {
@@ -169,6 +172,9 @@ func TestWarningsBeginAtTheirThresholds(t *testing.T) {
 		"other=85":                     {client.WarnFull},
 		"other=30 grew=10":             nil,
 		"other=31 grew=10":             {client.WarnGrowth},
+		"other=52 hour=2":              nil,
+		"other=53 hour=2":              {client.WarnGrowth},
+		"other=53 hour=2 grew=10":      {client.WarnGrowth},
 		"grew=-50":                     nil,
 		"promised=201":                 {client.WarnPromised},
 		"promised=300 limit=3":         nil,

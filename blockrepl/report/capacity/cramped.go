@@ -31,7 +31,7 @@ func cramped(s *client.ServerStatus, volumes []client.ClusterVolume) (list []cli
 			next := finding.Manual("writes wait once the disk is full; add space, or accept the risk with `overcommit` in the server's configuration")
 			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: client.WarnPromised,
 				Text: fmt.Sprintf("volume %s can grow by %s, but disk %s/%s has only %s free", name, units.Bytes(most), s.Server, d.Name, units.Bytes(d.FreeBytes)),
-				Next: next.Text, Advice: &next})
+				Next: next.Text, Advice: next})
 		}
 	}
 	return list

@@ -31,7 +31,7 @@ const (
 func Balanced(s client.DiskSpace) client.DiskSpace {
 	s.FreeBytes = min(s.FreeBytes, s.SizeBytes)
 	s.OtherBytes = s.UsedBytes()
-	for _, kind := range []*int64{&s.BookmarkBytes, &s.JournalBytes, &s.RemovedBytes, &s.ImageBytes} {
+	for _, kind := range []*int64{&s.SnapshotBytes, &s.JournalBytes, &s.RemovedBytes, &s.ImageBytes} {
 		*kind = min(max(0, *kind), s.OtherBytes)
 		s.OtherBytes -= *kind
 	}
@@ -76,14 +76,14 @@ func Warnings(s *client.ServerStatus) (list []client.DiskWarning) {
 		}
 		name := s.Server + "/" + d.Name
 		warn := func(kind, text string, next client.Advice) {
-			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: kind, Text: text, Next: next.Text, Advice: &next})
+			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: kind, Text: text, Next: next.Text, Advice: next})
 		}
 		makeSpace := finding.Advise("add space, or see what takes the space: %v", finding.Run("disk list"))
 		if Percent(d.DiskSpace) >= FullPercent {
 			warn(client.WarnFull, fmt.Sprintf("disk %s is %d%% full, with %s free", name, Percent(d.DiskSpace), units.Bytes(d.FreeBytes)), makeSpace)
 		}
-		if d.GrowthBytes > 0 && d.FreeBytes/GrowthDays < d.GrowthBytes {
-			warn(client.WarnGrowth, fmt.Sprintf("disk %s grew by %s in the last day, and at that rate is full %s", name, units.Bytes(d.GrowthBytes), inDays(d.FreeBytes/d.GrowthBytes)), makeSpace)
+		if text := growthText(d); text != "" {
+			warn(client.WarnGrowth, "disk "+name+" "+text, makeSpace)
 		}
 		if text := Overpromised(s.Server, ForPlacement(d)); text != "" {
 			next := finding.Manual("writes wait once the disk is full; add space, or limit new volumes with `overcommit` in the server's configuration")
@@ -111,9 +111,23 @@ func Overpromised(server string, d placement.Disk) string {
 	return fmt.Sprintf("%s are promised on disk %s/%s, %s times its size%s", units.Bytes(d.SizeBytes), server, d.Name, Times(d.SizeBytes, d.TotalBytes), above)
 }
 
-func inDays(n int64) string {
-	if n == 0 {
-		return "within a day"
+// growthText says when d will be full, if the last hour's growth would fill it within a day, or the last day's within
+// GrowthDays. Otherwise it returns "".
+func growthText(d *client.DiskStatus) string {
+	const day = 24 // hours
+	left := max(0, d.FreeBytes-d.ReserveBytes)
+	grown, period, hours := d.HourGrowthBytes, "hour", int64(1)
+	if grown <= 0 || left/day >= grown {
+		grown, period, hours = d.GrowthBytes, "day", day
+		if grown <= 0 || left/GrowthDays >= grown {
+			return ""
+		}
 	}
-	return fmt.Sprintf("within %d days", n+1)
+	when := "within two hours"
+	if n := hours * left / grown; n >= 2*day {
+		when = fmt.Sprintf("in about %d days", n/day)
+	} else if n >= 2 {
+		when = fmt.Sprintf("in about %d hours", n)
+	}
+	return fmt.Sprintf("grew by %s in the last %s, and at that rate is full %s", units.Bytes(grown), period, when)
 }

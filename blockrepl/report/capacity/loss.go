@@ -23,6 +23,9 @@ func lossOfLargest(st *client.ClusterStatus) *client.ServerLoss {
 	volumes := volumesOn(st.ClusterVolumes, loss.Server)
 	rng := fixedDraw()
 	for i := range volumes {
+		if len(volumes[i].Copies)+len(volumes[i].Async) >= len(servers) { // no server could take the copy, whatever its space
+			continue
+		}
 		loss.Copies++
 		loss.DataBytes += volumes[i].DataBytes
 		if err := heal(servers, &volumes[i], loss.Server, rng); err != nil {

@@ -43,10 +43,10 @@ func OfferText(o client.Offer) string {
 	return fmt.Sprintf("the largest new volume with %s is %s", copies, AtMost(o.LargestBytes))
 }
 
-// LossText describes the loss of the largest server, or returns "" for nil.
+// LossText describes the loss of the largest server, or returns "" if no copy would be rebuilt.
 func LossText(l *client.ServerLoss) string {
 	switch {
-	case l == nil:
+	case l == nil || l.Copies == 0:
 		return ""
 	case l.Fits:
 		return fmt.Sprintf("if server %s, the largest, were lost, its copies (%s) would fit on the others", l.Server, units.Bytes(l.DataBytes))

@@ -29,7 +29,7 @@ func Unhealable(st *client.ClusterStatus) (list []client.Unhealable) {
 		}
 		next := finding.Advise("%s, or type: %v", remedy, finding.Run("volume set", append([]string{name}, options...)...))
 		list[at].Next = next.Text
-		list[at].Advice = &next
+		list[at].Advice = next
 		list[at].Volumes = append(list[at].Volumes, v.Name)
 	}
 	return list

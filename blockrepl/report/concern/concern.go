@@ -1,8 +1,9 @@
 // Package concern collects the findings of a status. `blockrepl status`, its exit status, the API, the web page and the
-// metrics all take them from here, so they cannot differ. It is pure, and also reads the status of an older release.
+// metrics all take them from here, so they cannot differ. It is pure.
 package concern
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -17,16 +18,16 @@ func Of(s *client.ClusterStatus) (list finding.List) {
 		list = OfCertificates([]client.ServerStatus{{Server: s.Server, Certificates: s.Certificates}})
 		for i := range s.Volumes {
 			v := &s.Volumes[i]
-			list = append(list, OfVolume(&client.ClusterVolume{Name: v.Name, State: v.State, Findings: finding.OfCopy(v),
-				ArchiveLate: v.Archive != nil && v.Archive.Late, Standby: v.Standby})...)
+			list = append(list, ofVolume(v.Name, v.State, v.Findings)...)
 		}
 	}
 	list = append(list, OfCertificates(s.Servers)...)
 	for i := range s.Servers {
-		list = append(list, ofServer(&s.Servers[i])...)
+		list = append(list, OfServer(&s.Servers[i])...)
 	}
 	for i := range s.ClusterVolumes {
-		list = append(list, OfVolume(&s.ClusterVolumes[i])...)
+		v := &s.ClusterVolumes[i]
+		list = append(list, ofVolume(v.Name, v.State, v.Findings)...)
 	}
 	for i := range s.Shares {
 		list = append(list, OfShare(&s.Shares[i])...)
@@ -40,46 +41,24 @@ func Of(s *client.ClusterStatus) (list finding.List) {
 // NeedsOperator reports whether the findings make `blockrepl status` fail, and the page ask for the operator.
 func NeedsOperator(list finding.List) bool { return list.Reaches(client.SeverityWarning) }
 
-// OfVolume returns the findings of one volume. It adds those that a server of release 0.5.0 reports only as a field.
-func OfVolume(v *client.ClusterVolume) finding.List {
-	list := finding.OfVolume(v)
+// ofVolume returns a volume's findings. A volume that is not healthy always has one with the severity of its state, so
+// that the exit status cannot miss it.
+func ofVolume(name string, state client.VolumeState, list finding.List) finding.List {
 	explainsState := func(f client.Finding) bool { return finding.Describe(f.Kind).FollowsState }
-	if v.State != client.StateHealthy && !slices.ContainsFunc(list, explainsState) {
-		list = append(list, finding.New(finding.KindOfState(v.State), "the volume's state is "+string(v.State), finding.None))
+	if state != client.StateHealthy && !slices.ContainsFunc(list, explainsState) {
+		list = append(slices.Clip(list), finding.New(finding.KindOfState(state), "the volume's state is "+string(state), finding.None))
 	}
-	if v.ArchiveLate {
-		list = including(list, finding.LateArchive, finding.Run("backup status"))
-	}
-	if kind := finding.KindOfStandby(v.Standby); kind != finding.Note {
-		list = including(list, kind, finding.None)
-	}
-	return list.AboutVolume(v.Name, v.State)
+	return list.AboutVolume(name, state)
 }
 
-// ofServer is like OfVolume for a server.
-func ofServer(s *client.ServerStatus) finding.List {
-	list := finding.OfServer(s)
-	if !s.Runs() && !list.Has(finding.ServerDown) {
-		list = append(list, finding.New(finding.ServerDown, "the server does not answer", finding.None))
+// OfServer returns a server's findings. A team or a limited door is not shown those, so it gets one that says only
+// whether the server answers, or has a problem.
+func OfServer(s *client.ServerStatus) finding.List {
+	if len(s.Findings) > 0 || s.Runs() && s.Reason == "" {
+		return s.Findings
 	}
-	if s.IgnoresProjects {
-		list = including(list, finding.IgnoredProjects, finding.None)
-	}
-	if s.IgnoresShares {
-		list = including(list, finding.IgnoredShares, finding.None)
-	}
-	for i := range list {
-		list[i] = finding.About(list[i], client.SubjectServer, s.Server)
-	}
-	return list
-}
-
-// including adds a finding of that kind, unless the list has one.
-func including(list finding.List, kind client.FindingKind, next client.Advice) finding.List {
-	if list.Has(kind) {
-		return list
-	}
-	return append(list, finding.New(kind, finding.Describe(kind).Summary, next))
+	f := finding.New(finding.KindOfServer(s), cmp.Or(s.Reason, "the server does not answer"), finding.Manual(s.Next))
+	return finding.List{finding.About(f, client.SubjectServer, s.Server)}
 }
 
 // OfIgnorance returns a finding if the status may lack volumes.

@@ -26,16 +26,16 @@ func brief(list finding.List) string {
 	return strings.Join(parts, ", ")
 }
 
-func TestStatusWithoutFindingsIsJudgedByItsFields(t *testing.T) {
+func TestStatusIsJudgedByItsFindingsAndFields(t *testing.T) {
 	for _, c := range []struct{ fields, want string }{
 		{`"volumes":[{"name":"db","state":"healthy"}]`, ""},
 		{`"volumes":[{"name":"db","state":"split-brain","reason":"one; two"}]`, "split-brain critical [db]"},
-		{`"volumes":[{"name":"db","state":"healthy","archive":{"late":true}}]`, "archive-late warning [db]"},
+		{`"volumes":[{"name":"db","state":"healthy","findings":[{"kind":"archive-late","severity":"warning"}]}]`, "archive-late warning [db]"},
 		{`"cluster_volumes":[{"name":"db","state":"suspended"}]`, "suspended error [db]"},
-		{`"cluster_volumes":[{"name":"db","state":"healthy","reason":"b is slow"}]`, "note hint [db]"},
-		{`"cluster_volumes":[{"name":"db","state":"healthy","standby":{"state":"superseded"}}]`, "superseded error [db]"},
+		{`"cluster_volumes":[{"name":"db","state":"healthy","findings":[{"kind":"note","severity":"hint"}]}]`, "note hint [db]"},
+		{`"cluster_volumes":[{"name":"db","state":"degraded","findings":[{"kind":"some-hint","severity":"hint"}]}]`, "some-hint hint [db], degraded error [db]"},
 		{`"servers":[{"server":"c","reason":"refused"}]`, "server-down notice [c]"},
-		{`"servers":[{"server":"c","answers":true,"ignores_shares":true}]`, "shares-ignored warning [c]"},
+		{`"servers":[{"server":"c","answers":true,"reason":"only an admin can see it"}]`, "server-trouble notice [c]"},
 		{`"certificates":[{"state":"due"}]`, "certificate-due warning [a]"},
 		{`"shares":[{"volume":"db","state":"unserved"}]`, "share-unserved error [db]"},
 		{`"projects":[{"name":"p","quota":{"volumes":1},"use":{"volumes":2}}]`, "over-quota warning [p]"},
@@ -66,15 +66,5 @@ func TestFilterDropsTheFindingsOfOtherVolumes(t *testing.T) {
 	s.Findings = Of(s)
 	if got, want := brief(s.Select(client.Filter{Name: "db"}).Findings), "server-down notice [c], degraded error [db]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
-	}
-}
-
-func TestAdviceIsParsedOnlyIfItsStepsAreNotSent(t *testing.T) {
-	for advice, want := range map[string]int{`null`: 1, `{"text":"see blockrepl jobs"}`: 0} {
-		note := `[{"next":"see blockrepl jobs","advice":` + advice + `}]`
-		list := Of(statusOf(t, `"archive_notes":`+note+`,"capacity":{"warnings":`+note+`,"unhealable":`+note+`}`))
-		if got := list.Where(func(f client.Finding) bool { return len(f.Next.Steps) == want }); len(got) != 3 {
-			t.Errorf("%s: got %+v, want three findings with %d steps", advice, list, want)
-		}
 	}
 }

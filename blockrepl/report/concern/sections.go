@@ -9,13 +9,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 // This file judges the sections of a status that report facts, and carry no findings of their own.
 
 // OfCertificates returns the findings about the servers' certificates, the worst first.
 func OfCertificates(servers []client.ServerStatus) (list finding.List) {
-	for _, n := range client.CertificateNotes(servers) {
+	for _, n := range wording.CertificateNotes(servers) {
 		kind := finding.ExpiringCertificate
 		switch {
 		case n.OldClients:
@@ -110,7 +111,7 @@ func ofQuota(p *client.Project) finding.List {
 		parts = append(parts, fmt.Sprintf("its snapshots take %s on server %s, and its bound is %s", units.Bytes(r.SnapshotBytes), r.Server, units.Bytes(r.BoundBytes)))
 	}
 	if stopped := p.Retained.Stopped; len(stopped) > 0 {
-		parts = append(parts, "and the writes to "+units.Some(stopped, 5)+" wait because of held snapshots")
+		parts = append(parts, "and the writes to "+units.Some(stopped, 5)+" wait because of its snapshots")
 	}
 	if len(parts) == 0 {
 		return nil
@@ -143,7 +144,7 @@ func ofBackups(s *client.ClusterStatus) (list finding.List) {
 		if n.Serious {
 			kind = finding.UnmetArchiveSetting
 		}
-		list = append(list, finding.About(finding.New(kind, n.Reason, finding.Sent(n.Advice, n.Next)), client.SubjectServer, n.Servers...))
+		list = append(list, finding.About(finding.New(kind, n.Reason, n.Advice), client.SubjectServer, n.Servers...))
 	}
 	for _, v := range s.MissingStandbys {
 		list = append(list, finding.About(finding.New(finding.MissingStandby, v.Reason, finding.None), client.SubjectFollowed, v.Name))
@@ -157,12 +158,12 @@ func ofCapacity(c *client.Capacity) (list finding.List) {
 		return nil
 	}
 	for _, w := range c.Warnings {
-		f := finding.New(finding.FillingDisk, w.Text, finding.Sent(w.Advice, w.Next))
+		f := finding.New(finding.FillingDisk, w.Text, w.Advice)
 		f.Disk = w.Disk
 		list = append(list, finding.About(f, client.SubjectServer, w.Server))
 	}
 	for _, u := range c.Unhealable {
-		list = append(list, finding.About(finding.New(finding.Unhealable, u.Reason, finding.Sent(u.Advice, u.Next)), client.SubjectVolume, u.Volumes...))
+		list = append(list, finding.About(finding.New(finding.Unhealable, u.Reason, u.Advice), client.SubjectVolume, u.Volumes...))
 	}
 	return list
 }

@@ -308,7 +308,6 @@ func (l *Log) run() {
 			failed = pending
 		case <-l.quit:
 			_ = l.write() // an error was logged before, or comes too late to matter
-			_ = l.file.Close()
 			return
 		}
 	}

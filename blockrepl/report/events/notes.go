@@ -58,8 +58,8 @@ var notes = map[string]noted{
 	replica.NoteImageFull:       {client.EventDiskFull, "no space for the image; committed writes wait in the journal until there is space"},
 	replica.NoteImageHasSpace:   {client.EventDiskRoom, "there is space for the image again"},
 
-	replica.NoteSnapshotGone: {client.EventBookmarkGone, "snapshot {bookmark} is gone from this server: {reason}"},
-	replica.NoteSnapshotLost: {client.EventBookmarkLost, "snapshot {bookmark} is lost: no copy has its content"},
+	replica.NoteSnapshotGone: {client.EventSnapshotGone, "snapshot {bookmark} is gone from this server: {reason}"},
+	replica.NoteSnapshotLost: {client.EventSnapshotLost, "snapshot {bookmark} is lost: no copy has its content"},
 	replica.NoteRestored:     {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
 	replica.NoteArchiveGap:   {client.EventArchiveGap, "the archive has a gap, which a new base (full backup) ends: {reason}"},
 

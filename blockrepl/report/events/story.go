@@ -1,12 +1,12 @@
 package events
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -134,27 +134,7 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 		}
 		s.members(old, st, add)
 		s.inSync(old, st, heard, add)
-		if p := st.Placement; p != old.Placement {
-			add(client.EventPlacement, false, "placement", fmt.Sprint(p), placementText(p),
-				"heal_after_seconds", strconv.Itoa(int(p.HealAfter.Seconds())), "tags", p.Tags, "apart", p.Apart)
-		}
-		if old.Settings.Chosen() != st.Settings.Chosen() {
-			text := settingsText(st.Settings)
-			every := strconv.Itoa(int(st.Settings.ScrubEvery().Seconds()))
-			plan := st.Settings.Get(roster.KeySnapshots)
-			iops, bandwidth := st.Settings.Limits()
-			if limits := units.Limits(iops, bandwidth); limits != "" {
-				text += ", clients are limited to " + limits
-			}
-			add(client.EventSettings, false, "settings", string(st.Settings), text, "scrub_every_seconds", every, "bookmarks", plan, "follow", string(st.Settings.Follow()),
-				"iops", strconv.FormatInt(iops, 10), "bandwidth_bytes", strconv.FormatInt(bandwidth, 10))
-		}
-		if old.OnDegraded != st.OnDegraded || old.Keep != st.Keep {
-			policy := st.OnDegraded.String()
-			keep := strconv.FormatInt(st.Keep, 10)
-			add(client.EventOptions, false, "options", policy+" "+keep, fmt.Sprintf("on_degraded is %s, keep is %s", policy, units.BytesInText(st.Keep)),
-				"on_degraded", policy, "keep_bytes", keep)
-		}
+		reportOptions(&old.Roster, &st.Roster, add)
 	}
 	s.reported = *st
 	clear(s.lost)
@@ -256,22 +236,24 @@ func (s *Story) fact(topic, value string) string {
 	return s.reported.UUID.String() + " " + topic + "=" + value
 }
 
-func placementText(p roster.Placement) string {
-	after := "off"
-	if p.HealAfter != 0 {
-		after = p.HealAfter.String()
+// reportOptions reports the options that have changed, as `volume set` spells them.
+func reportOptions(old, r *roster.Roster, add adder) {
+	before, now := option.OfReport(new(option.Report(old))), option.OfReport(new(option.Report(r)))
+	report := func(kind client.EventKind, names []string, fact string, args ...string) {
+		changed := now.Only(func(o *option.Option) bool { return slices.Contains(names, o.Name) && now[o.Name] != before[o.Name] })
+		if len(changed) > 0 {
+			add(kind, false, string(kind), fact, "changed: "+changed.String(), args...)
+		}
 	}
-	return fmt.Sprintf("heal_after is %s, tags are %s, apart is %s", after, cmp.Or(p.Tags, "off"), cmp.Or(p.Apart, "off"))
-}
-
-func settingsText(s roster.Settings) string {
-	every := "off"
-	if s.ScrubEvery() != 0 {
-		every = s.ScrubEvery().String()
-	}
-	text := fmt.Sprintf("scrub_every is %s, snapshots are %s, follow is %s", every, cmp.Or(s.Get(roster.KeySnapshots), "off"), s.Follow())
-	if s.NoBackup() {
-		text += ", backups are off"
-	}
-	return text
+	number := func(n int64) string { return strconv.FormatInt(n, 10) }
+	p := r.Placement
+	report(client.EventPlacement, []string{option.HealAfter, option.Tags, option.Apart}, fmt.Sprint(p),
+		"heal_after_seconds", number(int64(p.HealAfter.Seconds())), "tags", p.Tags, "apart", p.Apart)
+	s := r.Settings
+	iops, bandwidth := s.Limits()
+	report(client.EventSettings, []string{option.ScrubEvery, option.Snapshots, option.Follow, option.IOPS, option.Bandwidth, option.Backup, option.Label}, string(s),
+		"scrub_every_seconds", number(int64(s.ScrubEvery().Seconds())), "bookmarks", s.Get(roster.KeySnapshots), "follow", string(s.Follow()),
+		"iops", number(iops), "bandwidth_bytes", number(bandwidth))
+	policy := r.OnDegraded.String()
+	report(client.EventOptions, []string{option.OnDegraded, option.Keep}, policy+" "+number(r.Keep), "on_degraded", policy, "keep_bytes", number(r.Keep))
 }

@@ -1,7 +1,6 @@
 package explain
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,42 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
-
-// operations maps each kind of advice that is a command to its operation, and to the arguments after the volume's name.
-var operations = map[health.Do]client.AdviceStep{
-	health.DoStatus:    {Operation: "status"},
-	health.DoPromote:   {Operation: "volume promote"},
-	health.DoForget:    {Operation: "volume member exclude", Arguments: []string{"{id}"}},
-	health.DoTakeBack:  {Operation: "volume member exclude", Arguments: []string{"{id}", "--undo"}},
-	health.DoResolve:   {Operation: "volume resolve", Arguments: []string{"--winner", "{id}"}},
-	health.DoInit:      {Operation: "volume init"},
-	health.DoAddMember: {Operation: "volume member add", Arguments: []string{"{id}"}},
-}
-
-// acts maps each kind of advice that is not a command to the text that the operator reads.
-var acts = map[health.Do]string{
-	health.DoWait:         "wait for a minute",
-	health.DoStopClients:  "stop the clients of {volume} and compare both sides",
-	health.DoStart:        "{start}",
-	health.DoStartMore:    "start or repair more servers",
-	health.DoStartAll:     "find out why servers restart, and start all of them",
-	health.DoReach:        "{start}, or repair the network",
-	health.DoRestart:      "repair or restart {server}",
-	health.DoCheck:        "check the disk of {server} and the network to it",
-	health.DoCheckDisk:    "check this server's disk",
-	health.DoRepairDisk:   "repair the disk of {server}, and restart it",
-	health.DoMakeSpace:    "free some space on {server}{path}",
-	health.DoRestore:      "restore the data directory and image of {any}, both of the same moment",
-	health.DoRestoreImage: "put the right image back, and restart this server",
-	health.DoSwapBack:     "put the data directory of {server} back in its place",
-	health.DoFindSwapped:  "find out which has the wrong data directory, {any}, and put the right one back",
-	health.DoStop:         "stop this server",
-	health.DoSwitchOff:    "switch {server} off",
-	health.DoFindRecord:   "start a server that has record {number}, and restart this one",
-	health.DoGiveUp:       "give the volume up: its image is the state before record {number}",
-	health.DoConfigure:    "make the configurations equal, and restart the servers whose configuration changed",
-	health.DoUnconfigure:  "remove the volume from this server's configuration, and restart this server",
-}
 
 // Advice formats advice as one line, with "or" between alternatives and "then" between steps.
 func (s Speaker) Advice(list []health.Advice) string { return s.Next(list).Text }
@@ -61,7 +24,7 @@ func (s Speaker) Next(list []health.Advice) (all client.Advice) {
 		separator := "; or "
 		if list[i].Then {
 			separator = "; then "
-		} else if operations[list[i].Do].Operation != "" && condition(&list[i], "") != "" {
+		} else if health.Actions[list[i].Do].Operation != "" && condition(&list[i], "") != "" {
 			separator = "; or, "
 		}
 		all = finding.Join(separator, all, s.advice(&list[i]))
@@ -71,9 +34,9 @@ func (s Speaker) Next(list []health.Advice) (all client.Advice) {
 
 // advice returns one step of a list of advice.
 func (s Speaker) advice(a *health.Advice) client.Advice {
-	step, ok := operations[a.Do]
-	if !ok {
-		act := finding.Manual(s.fill(cmp.Or(acts[a.Do], string(a.Do)), a))
+	step := health.Actions[a.Do]
+	if step.Operation == "" {
+		act := finding.Manual(s.fill(step.Sentence, a))
 		if a.Do == health.DoReach {
 			look := finding.On(roster.Strings(a.Servers), finding.Run("status", s.Volume))
 			return finding.Advise("see whether one is the master, on %s: %v; then %v", s.list(a.Servers, "or"), look, act)
@@ -154,7 +117,7 @@ func (s Speaker) start(ids []record.ServerID) string {
 		}
 	}
 	start := "start " + s.list(off, "and")
-	admit := "repair the refused link to " + s.list(refused, "and") + " (`blockrepl status` says how)"
+	admit := "repair the refused link to " + s.list(refused, "and") + fmt.Sprintf(" (`%v` says how)", finding.Run("status"))
 	switch {
 	case refused == nil:
 		return start

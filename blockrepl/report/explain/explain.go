@@ -2,7 +2,7 @@
 // for the operator, and the replies to commands. It makes no decisions and uses no clock or disk.
 //
 // A reason names the event and its subject. Advice ends with the command to type. The sentences are
-// templates in tables, with placeholders in braces.
+// templates with placeholders in braces, which package health declares with the kinds.
 package explain
 
 import (
@@ -67,7 +67,7 @@ func kindOf(r *health.Reason, state client.VolumeState) client.FindingKind {
 
 // Detail formats one reason for the log or a peer. The zero Reason yields "".
 func Detail(r health.Reason) string {
-	if r.Why == "" {
+	if r.Why == "" { // the common case, which needs no replacer
 		return ""
 	}
 	return Speaker{}.reason(&r)

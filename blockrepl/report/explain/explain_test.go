@@ -2,12 +2,8 @@ package explain
 
 import (
 	"errors"
-	"go/ast"
-	"go/parser"
-	"go/token"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -165,12 +161,12 @@ func TestRefusalGivesReasonAndAdvice(t *testing.T) {
 func TestRemoteSentencesNeverSayThisServer(t *testing.T) {
 	away := speaker
 	away.Away = true
-	for do, text := range acts {
-		if got := away.template(text); strings.Contains(strings.ToLower(got), "this server") {
+	for do, a := range health.Actions {
+		if got := away.template(a.Sentence); strings.Contains(strings.ToLower(got), "this server") {
 			t.Errorf("%s: %s", do, got)
 		}
 	}
-	for why, text := range reasons {
+	for why, text := range health.Sentences {
 		if got := away.template(text); regexp.MustCompile(`(?i)\bhere\b|\bthis (server|witness|copy|asynchronous|host|one)\b`).MatchString(got) {
 			t.Errorf("%s: %s", why, got)
 		}
@@ -182,11 +178,9 @@ func TestSentencesUseTheOperatorsTerms(t *testing.T) {
 	// In these a server contradicts itself, which is a mistake of the program; and the split brain has its own page.
 	exempt := []health.Why{health.WhyBothContinued, health.WhyJoinAbove, health.WhyRecordEpoch, health.WhyRecordPrev}
 	inner := regexp.MustCompile(`(?i)\b(incarnations?|epochs?|rosters?|sums?|generations?|uuids?)\b`)
-	for _, table := range []map[health.Why]string{reasons, details} {
-		for why, text := range table {
-			if m := inner.FindString(text); m != "" && !slices.Contains(exempt, why) {
-				t.Errorf("%s speaks of %s: %s", why, m, text)
-			}
+	for why, text := range health.Sentences {
+		if m := inner.FindString(text); m != "" && !slices.Contains(exempt, why) {
+			t.Errorf("%s speaks of %s: %s", why, m, text)
 		}
 	}
 	replaced := health.Fact(health.WhyDirReplaced, "52a1", "9b6b", 13001)
@@ -199,44 +193,6 @@ func TestSentencesUseTheOperatorsTerms(t *testing.T) {
 	}
 }
 
-// A kind without a sentence would be shown by its own name.
-func TestEveryKindHasASentence(t *testing.T) {
-	found := 0
-	for name, typed := range map[string]string{"reason.go": "Why", "detail.go": "Why", "advice.go": "Do"} {
-		file, err := parser.ParseFile(token.NewFileSet(), "../../core/replica/health/"+name, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ast.Inspect(file, func(n ast.Node) bool {
-			v, ok := n.(*ast.ValueSpec)
-			if !ok || v.Type == nil || len(v.Values) != 1 {
-				return true
-			}
-			if id, ok := v.Type.(*ast.Ident); !ok || id.Name != typed {
-				return true
-			}
-			found++
-			kind, err := strconv.Unquote(v.Values[0].(*ast.BasicLit).Value)
-			if err != nil {
-				t.Fatal(err)
-			}
-			do := health.Do(kind)
-			if typed == "Why" && reasons[health.Why(kind)] == "" && details[health.Why(kind)] == "" || typed == "Do" && acts[do] == "" && operations[do].Operation == "" {
-				t.Errorf("%s has no sentence", v.Names[0].Name)
-			}
-			return true
-		})
-	}
-	if found < len(reasons)+len(details)+len(acts)+len(operations) {
-		t.Errorf("found %d kinds; %d reasons, %d details, %d acts and %d operations have sentences", found, len(reasons), len(details), len(acts), len(operations))
-	}
-	for _, text := range reasons {
-		if got := speaker.reason(&health.Reason{Why: health.WhyFailed, Text: text}); got != text {
-			t.Errorf("got %s, want %s: what others said is no template", got, text)
-		}
-	}
-}
-
 func TestAdviceDoesNotStartAServerWhoseLinkIsRefused(t *testing.T) {
 	s := speaker
 	s.Refused = func(id record.ServerID) bool { return id.String() == "c" }
@@ -244,6 +200,17 @@ func TestAdviceDoesNotStartAServerWhoseLinkIsRefused(t *testing.T) {
 	for ids, want := range map[string]string{"b": "start b", "c": repair, "b c": "start b, and " + repair} {
 		if got := s.Advice([]health.Advice{{Do: health.DoStart, Servers: servers(ids)}}); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestWhatOthersSaidIsNoTemplate(t *testing.T) {
+	const text = "{at}{server} is {0}{because} here"
+	away := speaker
+	away.Away = true
+	for _, r := range []health.Reason{health.Quote(text), health.Fact(health.WhyStops, text)} {
+		if got := away.reason(&r); !strings.HasSuffix(got, text) {
+			t.Errorf("got %s, want %s", got, text)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 const (
@@ -19,7 +20,7 @@ const (
 // delayed holds events back for a while and merges them, so that the hook program runs only once for an event that
 // affects many volumes.
 type delayed struct {
-	events client.Gathering
+	events wording.Gathering
 	due    time.Time // when the events are released
 	last   map[client.EventKind]lastDelay
 }

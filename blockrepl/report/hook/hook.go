@@ -28,6 +28,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 const (
@@ -69,7 +70,7 @@ type Runner struct {
 func New(log *slog.Logger) *Runner {
 	ctx, kill := context.WithCancel(context.Background())
 	r := &Runner{log: log, clock: clock.New(), wake: make(chan struct{}, 1), done: make(chan struct{}), kill: kill,
-		out: map[client.EventKind]int{}, delayed: delayed{events: client.Gathering{Gap: delayMost}}}
+		out: map[client.EventKind]int{}, delayed: delayed{events: wording.Gathering{Gap: delayMost}}}
 	go func() {
 		defer close(r.done)
 		r.run(ctx)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 // logged is a log that several goroutines may write and read.
@@ -202,7 +203,7 @@ func TestProgramRunsOnceForAnEventOfManyVolumes(t *testing.T) {
 }
 
 func TestRepeatsBackOff(t *testing.T) {
-	h := delayed{events: client.Gathering{Gap: delayMost}}
+	h := delayed{events: wording.Gathering{Gap: delayMost}}
 	now, reported := time.Now(), []int{}
 	second := func() {
 		if list := h.take(now); len(list) > 0 {

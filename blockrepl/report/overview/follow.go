@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Following is what one server reports about the clients that write to a volume. The status uses it to say whether the
@@ -33,16 +34,14 @@ func following(v *client.ClusterVolume, all []statement) (stays, hint string) {
 		}
 	}
 	switch own := all[0].Follow; {
-	case own.Setting == "":
+	case own.Setting == "": // the volume is not served
 	case own.Setting != "off" && own.Promoted:
 		stays = "the operator chose its master"
 	case writers != 1 || at == nil:
 	case own.Setting != "off":
 		stays = "its master follows its writer"
-	// No hint is given, because `volume set` would refuse follow=master while a server does not report that option.
-	case slices.ContainsFunc(all, func(w statement) bool { return w.Follow.Setting == "" }):
 	case v.State == client.StateHealthy && v.Reason == "" && at.by != v.Master && at.Follow.Settled && !at.Follow.Unfit:
-		hint = fmt.Sprintf("the volume's writing client is at the slave %s, and would be faster at the master: blockrepl volume set %s follow=master", at.by, v.Name)
+		hint = fmt.Sprintf("the volume's writing client is at the slave %s, and would be faster at the master: %v", at.by, finding.Run("volume set", v.Name, "follow=master"))
 	}
 	return stays, hint
 }

@@ -43,7 +43,7 @@ func AddFound(s *client.ClusterStatus) {
 		if len(list) == 0 || v.State == client.StateUnreachable || v.State == client.StateHealthy || v.State == client.StateDegraded {
 			continue
 		}
-		known := finding.OfVolume(v)
+		known := finding.List(v.Findings)
 		recovery := finding.Asserting("no copy in sync has kept its journal", finding.Run("volume recover", v.Name))
 		next := finding.Join("; otherwise ", finding.Advise("unless a copy in sync has kept its journal: %v", recovery), known.Next())
 		finding.SetVolume(v, append(known.WithoutAdvice(), finding.New(finding.KindOfState(v.State), lastImages(list), next)))
@@ -115,13 +115,17 @@ func nameOrphans(s *client.ClusterStatus, server *client.ServerStatus, orphans [
 		found = append(found, image)
 	}
 	if more := len(orphans) - foundListed; more > 0 {
-		found = append(found, finding.New(finding.FoundImage, fmt.Sprintf("`blockrepl disk list` names %d more", more), finding.None))
+		found = append(found, finding.New(finding.FoundImage, fmt.Sprintf("`%v` names %d more", finding.Run("disk list"), more), finding.None))
 	}
 	name := orphans[0].Volume
 	if name == "" || s.ClusterVolume(name) != nil {
 		name = freeName(s, name)
 	}
-	found[0].Next = finding.Advise("to make it a volume: %v", finding.Run("volume recover", name, "--from", orphans[0].Path))
+	args := []string{name, "--from", orphans[0].Path}
+	if orphans[0].Undescribed != "" || orphans[0].Standing == client.StandingPartial { // it has no journal; the name is free, so nothing is given up
+		args = append(args, "--accept-loss")
+	}
+	found[0].Next = finding.Advise("to make it a volume: %v", finding.Run("volume recover", args...))
 	if orphans[0].Fate == client.FateOverruled { // no step, because the command destroys data
 		found[0].Next = finding.Advise("%v (`%s` would delete the image)", found[0].Next, finding.Run("disk discard", orphans[0].Path, "--accept-loss").Text)
 	}

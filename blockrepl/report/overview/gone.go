@@ -111,7 +111,7 @@ func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []client.A
 		add("volume remove", v.Name, "--no-majority")
 		return steps, false
 	}
-	if len(lost) > 0 && v.OnDegraded == "majority" && votersLeft < 3 {
+	if len(lost) > 0 && v.OnDegraded == "majority" && !v.DefaultPolicy && votersLeft < 3 {
 		add("volume set", v.Name, "on_degraded=suspend")
 	}
 	fullCopies := 0
@@ -149,7 +149,7 @@ func count(ok bool) int {
 // BeforeRetiring returns the advice for removing a server from its volumes, which must happen before it is retired. v
 // is one of those volumes.
 func BeforeRetiring(s *client.ClusterStatus, server string, v *client.ClusterVolume) string {
-	drain := "blockrepl server drain " + server
+	drain := finding.Run("server drain", server)
 	switch {
 	case !slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == server && o.Runs() }):
 		return fmt.Sprintf("start it and type `%s` first; %s", drain, IfGone(s, server).Text)

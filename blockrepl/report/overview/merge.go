@@ -98,14 +98,14 @@ func merge(all []statement) client.ClusterVolume {
 		Name: first.Name, UUID: first.UUID, SizeBytes: first.SizeBytes, State: first.State, Server: first.by, Master: leader(&first), Epoch: first.Epoch,
 		InSync: first.InSync, Roster: first.Roster, Shared: first.Shared, Holder: first.Holder, Slowest: first.Slowest, Lags: first.Lags,
 		Served: []client.ServedStatus{}, Move: first.Move, Label: first.Label, Placement: first.Placement, Standby: first.Standby,
-		OnDegraded: first.OnDegraded,
+		OnDegraded: first.OnDegraded, DefaultPolicy: first.DefaultPolicy,
 	}
 	if first.Limits != nil {
 		v.Limits = new(*first.Limits)
 		v.Limits.Waits = 0
 		v.Limits.WaitSeconds = 0
 	}
-	findings := first.Away.findings(first.State)
+	findings := slices.Clone(first.Away.Findings)
 	if other := rival(all); other != nil {
 		v.State = client.StateSplitBrain
 		findings = finding.List{finding.New(finding.SplitBrain, fmt.Sprintf("%s and %s both lead, each without the other", first.by, other.by),
@@ -182,7 +182,7 @@ func rival(all []statement) *statement {
 // member. Such a problem can make v degraded. Problems of links and lags are left out, because the master's view of
 // them is better.
 func add(v *client.ClusterVolume, known finding.List, w *statement) finding.List {
-	own := w.Away.findings(w.State)
+	own := w.Away.Findings
 	news := own.Local()
 	nonMember := w.member() == "" && w.State != client.StateHealthy
 	if len(news) == 0 && (w.State == client.StateFailed || nonMember) {

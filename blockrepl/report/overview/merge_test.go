@@ -1,7 +1,9 @@
 package overview
 
 import (
+	"encoding/json"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -20,17 +22,16 @@ func reports(t *testing.T, text string) (list []Report) {
 			t.Fatalf("%q: want server, role, epoch, state, in sync", line)
 		}
 		w := Word{Name: "vol0", Role: f[1], Epoch: f[2], State: client.VolumeState(f[3]), InSync: strings.Split(f[4], ","),
-			Away: &Words{Next: strings.TrimSpace(parts[2])}, Served: client.ServedStatus{Server: f[0], Clients: 1}}
+			Served: client.ServedStatus{Server: f[0], Clients: 1}}
 		for _, id := range []string{"a", "b", "c"} {
 			w.Roster = append(w.Roster, client.MemberStatus{Server: id, Role: client.RoleCopy})
 		}
 		if _, master, ok := strings.Cut(w.Epoch, "."); ok {
 			w.Master = master
 		}
-		if why, own := strings.CutPrefix(strings.TrimSpace(parts[1]), "own: "); own {
-			w.Away.Local = []string{why}
-		} else if why != "" {
-			w.Away.Seen = []string{why}
+		why, own := strings.CutPrefix(strings.TrimSpace(parts[1]), "own: ")
+		if next := strings.TrimSpace(parts[2]); why+next != "" {
+			w.Away.Findings = finding.List{{Kind: finding.KindOfState(w.State), Local: own, Text: why, Next: finding.Manual(next)}}
 		}
 		list = append(list, Report{Server: client.ServerStatus{Server: f[0], Answers: true}, Volumes: []Word{w}})
 	}
@@ -160,7 +161,7 @@ func TestMissingLinkIsReportedOnce(t *testing.T) {
 }
 
 func TestRefusedLinkIsNotBlamedOnTheNetwork(t *testing.T) {
-	refused := client.LinkStatus{Server: "b", Reason: "unknown authority", Next: "replace the certificate"}
+	refused := client.LinkStatus{Server: "b", Reason: "unknown authority", Next: "replace the certificate", Advice: finding.Manual("replace the certificate")}
 	got := Servers([]Report{{Server: client.ServerStatus{Server: "a", Links: []client.LinkStatus{refused}}}, {Server: client.ServerStatus{Server: "b"}}}, nil)
 	if got[0].Next != refused.Next {
 		t.Errorf("the advice is %q", got[0].Next)
@@ -170,7 +171,7 @@ func TestRefusedLinkIsNotBlamedOnTheNetwork(t *testing.T) {
 func TestLinkKeepsTheStepsOfItsAdvice(t *testing.T) {
 	next := finding.Asserting("the clocks are right", finding.Run("cert renew")) // the text lacks the fact
 	s := client.ServerStatus{Server: "a", Answers: true}
-	link(&s, client.LinkStatus{Server: "b", Next: next.Text, Advice: &next})
+	link(&s, client.LinkStatus{Server: "b", Next: next.Text, Advice: next})
 	if got := s.Findings[0].Next.Steps[0].If; got != next.Steps[0].If {
 		t.Errorf("the step asserts %q, want %q", got, next.Steps[0].If)
 	}
@@ -202,5 +203,30 @@ func TestLargeClusterReportsOnlyTroubledLinks(t *testing.T) {
 		if r.Reaches("down") || !r.Reaches("flaps") || !r.Reaches("s2") {
 			t.Errorf("%d links: wrong servers are reached", n)
 		}
+	}
+}
+
+func TestFindingOfASlaveKeepsItsKindAndItsAdvice(t *testing.T) {
+	all := reports(t, "a master 3.a healthy a,b\nb slave 3.a degraded a,b")
+	all[1].Volumes[0].Away.Findings = finding.List{{Kind: finding.Damage, Local: true, Text: "b: rots", Next: finding.Run("server drain", "b")}}
+	want := []client.Finding{{Kind: finding.Damage, Subject: client.Subject{Type: client.SubjectVolume, Names: []string{"vol0"}},
+		Severity: client.SeverityError, Server: "b", Local: true, Text: "b: rots", Next: finding.Run("server drain", "b")}}
+	if v := Volumes("a", all)[0]; !reflect.DeepEqual(v.Findings, want) || v.Reason != "b: rots" || v.Next != "blockrepl server drain b" {
+		t.Errorf("got %+v", v)
+	}
+}
+
+// The report is what a server of 0.6.0 sends, which has each finding as text too.
+func TestFindingsTravelInTheFieldsOfTheLastRelease(t *testing.T) {
+	const found = `"findings":[{"kind":"disk","subject":{"type":"volume","names":["db"]},"severity":"error","text":"a: broken","next":{"text":"mend it"}}]`
+	var r Report
+	if err := json.Unmarshal([]byte(`{"server":{"server":"a"},"volumes":[{"name":"db","state":"failed","reason":"broken","away":{`+found+`,"seen":["a: broken"],"next":"mend it"}}]}`), &r); err != nil {
+		t.Fatal(err)
+	}
+	if v := Volumes("b", []Report{r})[0]; v.Reason != "a: broken" || v.Next != "mend it" {
+		t.Errorf("got %+v", v)
+	}
+	if sent, err := json.Marshal(r); !strings.Contains(string(sent), `"away":{`+found+`}`) {
+		t.Errorf("sent %s, %v", sent, err)
 	}
 }

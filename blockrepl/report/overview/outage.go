@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Outage is a volume whose writes, or whose share's clients, would wait if some servers stopped.
+// Outage is a volume whose writes, whose share's clients or whose snapshots would be unavailable if some servers stopped.
 type Outage struct {
 	Volume string
 	Why    string
@@ -79,6 +79,16 @@ func outageOf(v *client.ClusterVolume, leaves, stays map[string]bool) Outage {
 		o.Why = "the volume has on_degraded=suspend, and so waits for every copy"
 	case losesVote && v.OnDegraded != "continue" && votesLeft <= votes/2:
 		o.Why = fmt.Sprintf("only %d of its %d votes would be left", votesLeft, votes)
+	case slices.ContainsFunc(LastWithSnapshots(v), func(server string) bool { return leaves[server] }):
+		o.Why = "the other copies have yet to fetch its snapshots"
 	}
 	return o
+}
+
+// LastWithSnapshots returns the servers that have, or may have, the only content of a snapshot that a copy of v lacks.
+func LastWithSnapshots(v *client.ClusterVolume) (servers []string) {
+	for _, f := range v.Findings {
+		servers = append(servers, f.OnlyOn...)
+	}
+	return servers
 }

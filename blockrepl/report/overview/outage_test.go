@@ -51,3 +51,14 @@ func TestOutagesFollowThePolicy(t *testing.T) {
 		}
 	}
 }
+
+func TestLastServerWithASnapshotIsAnOutage(t *testing.T) {
+	v := client.ClusterVolume{Name: "v", OnDegraded: "continue", InSync: []string{"a", "b"}, Findings: []client.Finding{{OnlyOn: []string{"a"}}},
+		Roster: []client.MemberStatus{{Server: "a", Votes: true}, {Server: "b", Votes: true}}}
+	s := client.ClusterStatus{Servers: []client.ServerStatus{{Server: "a", Answers: true}, {Server: "b", Answers: true}}, ClusterVolumes: []client.ClusterVolume{v}}
+	for server, want := range map[string]int{"a": 1, "b": 0} {
+		if got := Outages(&s, []string{server}); len(got) != want {
+			t.Errorf("without %s: got %+v, want %d outages", server, got, want)
+		}
+	}
+}

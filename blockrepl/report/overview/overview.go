@@ -3,9 +3,9 @@
 // in, data out.
 //
 //	overview.go Report: the view of one server, built from its status
-//	words.go    Words: findings on their way between servers
 //	merge.go    Volumes: one entry per volume
 //	servers.go  Servers: which are there, and which links are missing between them
+//	groups.go   Groups: the volumes that have the same problem
 //	gone.go     IfGone: what to do about servers that never return
 //	narrow.go   what a poll of only some servers shows
 //	unreachable.go what the directory knows and no server reports
@@ -13,36 +13,29 @@ package overview
 
 import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Report is one server's view of itself and its volumes. Servers of different versions exchange it as JSON.
 type Report struct {
 	Server  client.ServerStatus `json:"server"`
 	Volumes []Word              `json:"volumes"`
-	// Archive says which archive the server uses. A server of release 0.4.0 leaves it nil.
+	// Archive says which archive the server uses.
 	Archive *client.ArchiveUse `json:"archive,omitempty"`
-	// KnowsCordons is always true. Without it, a server of release 0.4.0 would warn that the reporting server ignores
-	// cordons.
-	KnowsCordons bool `json:"knows_cordons,omitempty"`
-	// CordonAtStart is the version number that the server's cordon setting had when the server started. A server of
-	// release 0.4.0 leaves it 0.
+	// CordonAtStart is the version number that the server's cordon setting had when the server started.
 	CordonAtStart uint64 `json:"cordon_at_start,omitempty"`
-	// Retained has what the projects retain on the server, by their ids. Servers before 0.6.0 leave it out.
+	// Retained has what the projects retain on the server, by their ids.
 	Retained map[string]client.ProjectRetained `json:"retained,omitempty"`
 }
 
 // Word is one server's view of a volume: a client.VolumeStatus without the details.
 type Word struct {
-	Name      string             `json:"name"`
-	UUID      string             `json:"uuid"`
-	SizeBytes int64              `json:"size_bytes,omitempty"`
-	Role      string             `json:"role"`
-	State     client.VolumeState `json:"state"`
-	Reason    string             `json:"reason,omitempty"`
-	Next      string             `json:"next,omitempty"`
-	// Away holds the reasons and advice, worded for a reader on another server: they name the server instead of saying
-	// "this server".
-	Away        *Words                    `json:"away,omitempty"`
+	Name        string                    `json:"name"`
+	UUID        string                    `json:"uuid"`
+	SizeBytes   int64                     `json:"size_bytes,omitempty"`
+	Role        string                    `json:"role"`
+	State       client.VolumeState        `json:"state"`
+	Away        Elsewhere                 `json:"away,omitzero"`
 	Epoch       string                    `json:"epoch"`
 	Master      string                    `json:"master,omitempty"`
 	InSync      []string                  `json:"in_sync"`
@@ -65,6 +58,14 @@ type Word struct {
 	Disk        *client.CopyDisk          `json:"disk,omitempty"`
 	Placement   *client.Placement         `json:"placement,omitempty"`
 	OnDegraded  string                    `json:"on_degraded,omitempty"`
+
+	DefaultPolicy bool `json:"default_policy,omitempty"`
+}
+
+// Elsewhere holds a server's findings about a volume, worded for a reader on another server: they name the server
+// instead of saying "this server".
+type Elsewhere struct {
+	Findings finding.List `json:"findings,omitempty"`
 }
 
 // Of builds a server's report from its status. Fields that the status lacks stay zero; Served has only the
@@ -83,11 +84,11 @@ func Of(st *client.Status) Report {
 
 func word(v *client.VolumeStatus, server string) Word {
 	return Word{
-		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State, Reason: v.Reason, Next: v.Next,
+		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State,
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder, Label: v.Label,
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
 		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move, Limits: v.Limits, Disk: v.Disk, Placement: v.Placement,
-		Archive: ofSender(v.Archive), Standby: v.Standby, OnDegraded: v.OnDegraded,
+		Archive: ofSender(v.Archive), Standby: v.Standby, OnDegraded: v.OnDegraded, DefaultPolicy: v.DefaultPolicy,
 	}
 }
 

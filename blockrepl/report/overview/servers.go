@@ -69,7 +69,7 @@ func link(s *client.ServerStatus, l client.LinkStatus) {
 	switch {
 	case s.Next != "":
 	case l.Next != "":
-		next = finding.Sent(l.Advice, l.Next)
+		next = l.Advice
 	default:
 		next = finding.Advise("repair the network between %s and %s", s.Server, l.Server)
 	}

@@ -134,5 +134,5 @@ func CameBackEmpty(s *client.ServerStatus, lost []string) {
 	if s.Next == "" {
 		next = finding.Advise("if its data disk is not mounted, stop %s, mount the disk and start it again; otherwise other copies refill it", s.Server)
 	}
-	finding.SetServer(s, slices.Insert(finding.OfServer(s), 0, finding.New(finding.ServerEmpty, why, next)))
+	finding.SetServer(s, append(finding.List{finding.New(finding.ServerEmpty, why, next)}, s.Findings...))
 }

@@ -47,6 +47,14 @@ func (s series) growth() int64 {
 	return s[len(s)-1] - s[0]
 }
 
+// hourGrowth returns by how many bytes the disk's use has grown in the last hour, or since the first sample.
+func (s series) hourGrowth() int64 {
+	if len(s) == 0 {
+		return 0
+	}
+	return s[len(s)-1] - s[max(0, len(s)-1-int(time.Hour/sampleEvery))]
+}
+
 // stored is the content of growthFile.
 type stored struct {
 	Version int               `json:"version"`

@@ -123,6 +123,7 @@ func (m *Meter) Disks(ctx context.Context) []client.DiskStatus {
 			d.LargestBytes = min(d.LargestBytes, most)
 		}
 		d.GrowthBytes = m.samples[d.Name].growth()
+		d.HourGrowthBytes = m.samples[d.Name].hourGrowth()
 	}
 	return disks
 }
@@ -158,7 +159,7 @@ func mergeJournals(disks, journals []client.DiskStatus) []client.DiskStatus {
 			disks = append(disks, j)
 		default:
 			disks[i].JournalBytes += j.JournalBytes
-			disks[i].BookmarkBytes += j.BookmarkBytes
+			disks[i].SnapshotBytes += j.SnapshotBytes
 			disks[i].SnapshotFreeBytes = max(disks[i].SnapshotFreeBytes, j.SnapshotFreeBytes)
 		}
 	}
@@ -196,7 +197,7 @@ func (m *Meter) measure(ctx context.Context, disks []client.DiskStatus) []Readin
 			d.Store = r.ID
 			d.ReserveBytes = r.Reserve
 			d.SnapshotFreeBytes = r.SnapshotFree
-			d.DiskSpace = client.DiskSpace{SizeBytes: max(r.Total, r.Free), FreeBytes: r.Free, RemovedBytes: r.Removed, JournalBytes: r.Journal, BookmarkBytes: r.Snapshots}
+			d.DiskSpace = client.DiskSpace{SizeBytes: max(r.Total, r.Free), FreeBytes: r.Free, RemovedBytes: r.Removed, JournalBytes: r.Journal, SnapshotBytes: r.Snapshots}
 		}
 	}
 	return readings

@@ -6,6 +6,7 @@ import (
 	"os"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"golang.org/x/sys/unix"
 )
 
@@ -24,11 +25,8 @@ func FileSystemOf(dir string) Store {
 	if unix.Stat(dir, &st) != nil || unix.Statfs(dir, &fs) != nil {
 		return Store{}
 	}
-	s := Store{ID: storeID("device", st.Dev), Total: int64(fs.Blocks) * int64(fs.Frsize)}
+	s := Store{ID: storeID("device", image.FileSystemID(&st, &fs)), Total: int64(fs.Blocks) * int64(fs.Frsize)}
 	switch uint32(fs.Type) {
-	// Each btrfs subvolume has its own device number, so use the first half of the file system id, which they share.
-	case unix.BTRFS_SUPER_MAGIC:
-		s.ID = storeID("btrfs", fs.Fsid.Val[0])
 	case unix.XFS_SUPER_MAGIC: // An XFS directory with a project quota has its own size, so the size is part of the id.
 		s.ID = storeID("device", st.Dev, fs.Blocks)
 	case unix.EXT4_SUPER_MAGIC:

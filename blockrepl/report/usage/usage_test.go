@@ -66,8 +66,7 @@ func (h *host) run(t *testing.T, dir string, samples int, step int64) int64 {
 	defer m.Jobs.Stop()
 	for synctest.Wait(); samples > 0; samples-- {
 		h.used.Add(step)
-		time.Sleep(sampleEvery)
-		synctest.Wait()
+		synctest.Sleep(sampleEvery)
 	}
 	return m.Disks(t.Context())[0].GrowthBytes
 }
@@ -75,7 +74,7 @@ func (h *host) run(t *testing.T, dir string, samples int, step int64) int64 {
 func TestJournalCountsTowardTheDiskThatItShares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		got := new(host).meter("").Disks(t.Context())
-		want := client.DiskSpace{SizeBytes: 10000, FreeBytes: 9000, ImageBytes: 150, BookmarkBytes: 20, JournalBytes: 30, RemovedBytes: 7, OtherBytes: 793, PromisedBytes: 1500}
+		want := client.DiskSpace{SizeBytes: 10000, FreeBytes: 9000, ImageBytes: 150, SnapshotBytes: 20, JournalBytes: 30, RemovedBytes: 7, OtherBytes: 793, PromisedBytes: 1500}
 		if len(got) != 2 || got[0].DiskSpace != want || got[0].Copies != 2 || got[1].JournalBytes != 0 {
 			t.Errorf("got %+v, want first %+v", got, want)
 		}
@@ -152,5 +151,13 @@ func TestDirectoriesOfOneFileSystemAreOneStore(t *testing.T) {
 	a, b := FileSystemOf(t.TempDir()), FileSystemOf(t.TempDir())
 	if other := FileSystemOf("/proc"); a.ID == "" || a.ID != b.ID || a.ID == other.ID {
 		t.Errorf("got %+v and %+v, and %+v for another", a, b, other)
+	}
+}
+
+func TestHourGrowthCoversTheLastSixIntervals(t *testing.T) {
+	for want, s := range map[int64]series{0: nil, 5: {1, 6}, 60: {0, 100, 110, 120, 130, 140, 150, 160}} {
+		if got := s.hourGrowth(); got != want {
+			t.Errorf("%v: got %d, want %d", s, got, want)
+		}
 	}
 }

@@ -28,7 +28,7 @@ const (
 	// busyWait bounds how long Check waits for gateways that are still judging, while no other gateway could serve the share.
 	// A gateway loads kernel modules for its verdict, which is slow on a busy host.
 	busyWait = 2 * time.Minute
-	// noVerdict is the obstacle of a gateway that neither judges nor reports. Servers of 0.5.0 send the same text.
+	// noVerdict is the obstacle of a gateway that neither judges nor reports. Other servers compare the text.
 	noVerdict = "it does not answer"
 )
 
@@ -154,7 +154,7 @@ func (s *Service) AwaitWithdrawal(ctx context.Context, id record.VolumeID) error
 	for {
 		var open []string
 		for _, r := range usersRoute.Within(callTimeout).All(ctx, s.host.Relay, s.linked(), id) {
-			if _, old := errors.AsType[*relay.UnsupportedError](r.Err); r.Err != nil && !old {
+			if r.Err != nil {
 				open = append(open, fmt.Sprintf("server %s does not answer", r.From))
 			}
 			for _, name := range r.Answer {

@@ -2,7 +2,6 @@ package arbiter
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -42,9 +41,6 @@ func (s *Service) AwaitUptake(ctx context.Context, id record.VolumeID, version u
 	last := election.Uptake{Pending: "no master of the volume answers"}
 	for {
 		uptake, err := uptakeRoute.Within(callTimeout).Call(ctx, s.host.Relay, s.masterOf(id), uptakeRequest{id, version})
-		if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-			return election.Uptake{Caveat: "the volume's master runs a release before 0.6.0, and cannot tell whether the gateway has applied the change"}
-		}
 		if err == nil {
 			last = uptake
 		}

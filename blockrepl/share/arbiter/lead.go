@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
-	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -122,12 +122,6 @@ func (s *Service) answer(ctx context.Context, id record.VolumeID, from election.
 	if !leads {
 		return election.Order{}, nil
 	}
-	// Release 0.5.0 declines such a share by itself, but only once its server has learned of the change.
-	d := sharemeta.EntryIn(s.dir.Metadata(), id).Definition
-	isTooOld := d != nil && sharespec.NeedsRelease060(&d.ShareSpec, d.SharedVolume) && !r.KeepsLeases
-	if isTooOld {
-		r.Obstacle = "it or its server runs 0.5.0, which does not know all settings of the share; upgrade it"
-	}
 	r.Obstacle = election.Text(r.Obstacle)
 	r.Failure = election.Text(r.Failure)
 	r.Outdated = election.Text(r.Outdated)
@@ -147,12 +141,7 @@ func (s *Service) answer(ctx context.Context, id record.VolumeID, from election.
 		return election.Order{}, nil
 	}
 	s.decideLocked(l, &seen)
-	order := l.Order(from.Gateway)
-	if isTooOld && order.Action == election.Answer {
-		order.Action = election.Yield
-		order.Reason = r.Obstacle
-	}
-	return order, l.Prompts()
+	return l.Order(from.Gateway), l.Prompts()
 }
 
 // emitExpiries adds an event for each NFS client that has lost its locks.
@@ -231,7 +220,7 @@ func (s *Service) Led(id record.VolumeID) (client.ShareStatus, bool) {
 	status.Share = servable.Share
 	if s.host.Monotonic()-l.decidedAt > election.Lease {
 		status.State = client.ShareUnserved
-		status.Reason = "the volume's master cannot confirm the gateway; see `blockrepl status " + servable.Volume + "`"
+		status.Reason = "the volume's master cannot confirm the gateway; see `" + finding.Run("status", servable.Volume).Text + "`"
 	}
 	return status, true
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
@@ -66,12 +67,6 @@ func (s *Service) Status(ctx context.Context, list []client.Share) []client.Shar
 		for _, status := range r.Answer {
 			found[status.VolumeID] = status
 		}
-		if _, old := errors.AsType[*relay.UnsupportedError](r.Err); old {
-			reason := fmt.Sprintf("the volume's master %s runs release 0.4.0, which knows no shares; upgrade it, or promote another server", r.From)
-			for _, id := range ids[r.From] {
-				found[id.String()] = client.ShareStatus{State: client.ShareUnserved, Reason: reason}
-			}
-		}
 	}
 	statuses := make([]client.ShareStatus, len(list))
 	for i, wanted := range list {
@@ -79,7 +74,7 @@ func (s *Service) Status(ctx context.Context, list []client.Share) []client.Shar
 		if !ok {
 			status.State = client.ShareUnserved
 			status.ClientsUnknown = true
-			status.Reason = "no master of the volume answers; see `blockrepl status " + wanted.Volume + "`"
+			status.Reason = "no master of the volume answers; see `" + finding.Run("status", wanted.Volume).Text + "`"
 		}
 		status.Share = wanted
 		statuses[i] = status
@@ -124,7 +119,7 @@ func (s *Service) Move(ctx context.Context, id record.VolumeID, to string, dryRu
 		status := s.awaitServed(ctx, before.Share)
 		switch {
 		case status.State != client.ShareServed:
-			return status, fmt.Errorf("%w: the share has begun to move, and is not served yet: %s; see `blockrepl share show %s`", replica.ErrUnknown, status.Reason, status.Volume)
+			return status, finding.Errorf("%w: the share has begun to move, and is not served yet: %s; see `%v`", replica.ErrUnknown, status.Reason, finding.Run("share show", status.Volume))
 		case status.Gateway == plan.To, to == "" && status.Gateway != origin:
 			return status, nil
 		case status.Gateway != before.Gateway || !status.Since.Equal(before.Since):

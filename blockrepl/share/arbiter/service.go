@@ -13,7 +13,6 @@
 //	state.go     the bytes that a gateway leaves to the next one
 //	moves.go     the status of shares, and planned moves
 //	ask.go       questions to all gateways: could you serve this share, have you withdrawn that one?
-//	listen.go    listening for the clients of an earlier share
 //	changes.go   could the gateways start a changed share, and has its holder applied the change?
 package arbiter
 
@@ -82,7 +81,6 @@ func New(host *volume.Host, dir *dirsync.Directory) *Service {
 	statusRoute.Serve(host.Relay, s.serveStatus)
 	moveRoute.Serve(host.Relay, s.serveMove)
 	proposalRoute.Serve(host.Relay, s.serveProposal)
-	listenRoute.Serve(host.Relay, s.serveListen)
 	usersRoute.Serve(host.Relay, s.serveUsers)
 	uptakeRoute.Serve(host.Relay, s.serveUptake)
 	s.job = host.Jobs.Add(jobs.Kind{Name: "assign shares", Routine: true, Gap: jobGap}, s.step)

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: master.go. Does: decides when the volume is free, which gateway takes it, and when a working share moves
@@ -63,7 +65,6 @@ func (m *Master) compare(a, b *gateway) int {
 		cmp.Compare(b.Reach, a.Reach),
 		first(func(g *gateway) bool { return !m.isCordoned(g) }),
 		cmp.Compare(a.Failures, b.Failures),
-		first(func(g *gateway) bool { return g.KeepsLeases }), // rule G15
 		first(func(g *gateway) bool { return g.Server == m.server }),
 		first(func(g *gateway) bool { return slices.Contains(m.volume.Copies, g.Server) }),
 	)
@@ -229,8 +230,8 @@ func (m *Master) Move(to string, dryRun bool) (string, error) {
 	case !m.isReady(g):
 		return "", fmt.Errorf("gateway %s cannot serve the share: %s", to, m.whyNotReady(g))
 	case m.isCordoned(g) && (!m.isCordoned(m.holder) || m.best(func(o *gateway) bool { return !m.isCordoned(o) }) != nil):
-		return "", fmt.Errorf("server %s is cordoned, in maintenance or drained, so the share would leave gateway %s again at once; to end that: blockrepl server uncordon %[1]s",
-			g.Server, g.Gateway)
+		return "", finding.Errorf("server %s is cordoned, in maintenance or drained, so the share would leave gateway %s again at once; to end that: %v",
+			g.Server, g.Gateway, finding.Run("server uncordon", g.Server))
 	}
 	if !dryRun {
 		m.wish = wish{token: m.holder.Token, to: g}

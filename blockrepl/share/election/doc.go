@@ -39,7 +39,6 @@
 //     gateway reaches them. So clients that are switched off move nothing.
 //   - G14. The best gateway reaches the clients, is not cordoned, has not failed lately, and runs on the master's host
 //     or else beside a copy. A hash of the volume and the gateway breaks ties, which spreads the shares.
-//   - G15. A gateway of 0.5.0 waits only 11 seconds for absent NFS clients, so the master prefers the others.
 //   - G19. A new master completes the operator's move. It learns the target from the gateway that has yielded.
 //
 // # Rules for two sites

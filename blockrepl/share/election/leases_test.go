@@ -2,32 +2,15 @@ package election
 
 import (
 	"testing"
-	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// define tells a process the share. A gateway of 0.5.0 knows nothing of leases, like one that is not told.
-func (p *process) define() {
-	if !p.old {
-		p.Define(&p.w.share)
-	}
-}
-
-func (h *host) restartAs(old bool) {
-	h.old = old
-	h.start()
-}
-
-func TestOldGatewayTakesAnNFSShareLast(t *testing.T) {
-	for old := 1; old <= 2; old++ {
-		w := served(t, 1, 3)
-		w.hosts[old].restartAs(true)
-		for _, want := range []*host{w.hosts[0], w.hosts[3-old], w.hosts[old]} {
-			w.run(15 * time.Second)
-			if w.server() != want {
-				w.failf("%s does not serve the share", want.name)
-			}
-			want.process = nil
-		}
+func TestReportOnAnNFSShareSatisfiesAMasterOfRelease060(t *testing.T) {
+	var g Gateway
+	g.Define(&Definition{Share: client.Share{ShareSpec: client.ShareSpec{Kind: client.ShareNFS}}})
+	if r, _ := g.Report(0, 1); !r.KeepsLeases {
+		t.Errorf("got %+v", r)
 	}
 }
 

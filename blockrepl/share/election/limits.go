@@ -28,10 +28,6 @@ const (
 	releaseWait = 1500 * time.Millisecond
 )
 
-// ListenTime is how long a gateway listens for the forgotten sessions of an earlier share. By default, Linux's NVMe client
-// pauses for 10 seconds between two attempts.
-const ListenTime = 20 * time.Second
-
 // IdleReportEvery takes the place of ReportEvery while there is no share that the gateway could serve.
 const IdleReportEvery = 5 * time.Second
 

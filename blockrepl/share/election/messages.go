@@ -17,7 +17,7 @@ type Definition struct {
 	SizeBytes int64              `json:"size_bytes"`
 	// SharedVolume says that the volume has the option shared, so the gateway must attach as CommonClientName.
 	SharedVolume bool `json:"shared_volume,omitempty"`
-	// Version grows with each change of the share. Servers of 0.5.0 leave it out.
+	// Version grows with each change of the share.
 	Version uint64 `json:"version,omitempty"`
 }
 
@@ -101,7 +101,7 @@ const (
 )
 
 // Handover is the operator's move of a share. The gateway that yields for it repeats it in its reports, so that the next
-// master learns of it (rule G19). Gateways and servers of 0.5.0 leave it out.
+// master learns of it (rule G19).
 type Handover struct {
 	Token uint64 `json:"token"` // of the tenure that ends; any later tenure voids the handover
 	To    string `json:"to"`
@@ -130,7 +130,7 @@ type Report struct {
 	Notices []string           `json:"notices,omitempty"` // see package notice
 	Space   *client.ShareSpace `json:"space,omitempty"`   // of an NFS share that the gateway exports
 	// Applied is the Definition.Version that the export follows, and Stranger is another host that keeps answering at the
-	// share's address. Gateways and servers of 0.5.0 leave both out.
+	// share's address.
 	Applied  uint64 `json:"applied,omitempty"`
 	Stranger string `json:"stranger,omitempty"`
 
@@ -138,7 +138,7 @@ type Report struct {
 	Reach  Reach      `json:"reach,omitempty"`
 	Misses int        `json:"misses,omitempty"` // the probes in a row that have missed the clients, or else the gateways
 
-	// KeepsLeases is set for an NFS share by every gateway after 0.5.0.
+	// KeepsLeases is set for every NFS share. Without it, a master of 0.6.0 keeps the gateway off a share that is sealed.
 	KeepsLeases bool     `json:"keeps_leases,omitempty"`
 	Expired     []Expiry `json:"expired,omitempty"`
 
@@ -211,8 +211,6 @@ type Reply struct {
 type Proposal struct {
 	ID         uint64     `json:"id"`
 	Definition Definition `json:"definition"`
-	// Listen asks the gateway to listen for a client at the share's address, for ListenTime. Release 0.5.0 ignores it.
-	Listen bool `json:"listen,omitempty"`
 }
 
 // Verdict answers a Proposal.
@@ -221,9 +219,6 @@ type Verdict struct {
 	Skipped  bool   `json:"skipped,omitempty"` // the gateway serves another sort of shares
 	Obstacle string `json:"obstacle,omitempty"`
 	InUse    bool   `json:"in_use,omitempty"` // some host answers at the address
-	// Listened is set if the gateway has done what Proposal.Listen asks. Caller is the client that it has heard, if any.
-	Listened bool       `json:"listened,omitempty"`
-	Caller   netip.Addr `json:"caller,omitzero"`
 }
 
 // Uptake says what has become of a change of a share. The zero value means that the holder has applied it.

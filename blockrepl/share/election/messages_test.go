@@ -13,7 +13,7 @@ func TestHandoverKeepsItsFormat(t *testing.T) {
 		Order  Order  `json:"order"`
 		Report Report `json:"report"`
 	}
-	for file, handover := range map[string]Handover{"handover.json": {Token: 7, To: "b"}, "handover-0.5.0.json": {}} {
+	for file, handover := range map[string]Handover{"handover.json": {Token: 7, To: "b"}, "no-handover.json": {}} {
 		golden, err := os.ReadFile("testdata/" + file)
 		if err != nil {
 			t.Fatal(err)

@@ -29,8 +29,7 @@ func (h *host) powerOff() {
 
 // mend ends all faults of a host.
 func (h *host) mend() {
-	*h = host{w: h.w, name: h.name, address: h.address, process: h.process, token: h.token, exported: h.exported, addressUntil: h.addressUntil, earlier: h.earlier,
-		old: h.old}
+	*h = host{w: h.w, name: h.name, address: h.address, process: h.process, token: h.token, exported: h.exported, addressUntil: h.addressUntil, earlier: h.earlier}
 	if h.process == nil {
 		h.start()
 	}
@@ -486,7 +485,7 @@ var mishaps = []func(w *world, h *host){
 			w.lead(h)
 		}
 	},
-	func(_ *world, h *host) { h.restartAs(!h.old) },
+	func(_ *world, h *host) { h.start() },
 }
 
 // The world checks its invariants throughout. When the faults have ended, the share must be served, and stay where it is.

@@ -60,8 +60,6 @@ func (m *Master) Uptake(version uint64) Uptake {
 		return Uptake{Caveat: "no gateway serves the share now, so the change applies at its next start"}
 	case h == nil || h.Phase != Exported:
 		return Uptake{Pending: m.progress()}
-	case h.Applied == 0:
-		return Uptake{Caveat: "gateway " + h.Gateway + " or its server runs release 0.5.0, and does not tell whether it has applied the change"}
 	case h.Applied >= version:
 		return Uptake{}
 	case h.Outdated != "":

@@ -161,20 +161,19 @@ func TestShareOfASupersededVolumeIsWithdrawn(t *testing.T) {
 
 func TestOnlyTheHoldersReportConfirmsAChange(t *testing.T) {
 	for _, c := range []struct {
-		report          Report
-		pending, caveat bool
+		report  Report
+		pending bool
 	}{
 		{report: Report{Phase: Exported, Applied: 7}},
 		{report: Report{Phase: Exported, Applied: 8}},
 		{report: Report{Phase: Exported, Applied: 6}, pending: true},
 		{report: Report{Phase: Exporting}, pending: true},
-		{report: Report{Phase: Exported}, caveat: true}, // from release 0.5.0
 	} {
 		m := NewMaster("v", "a", 0)
 		c.report.Token = 1
 		m.Hear(0, Sender{Gateway: "a", Number: 1}, c.report)
 		m.Decide(0, Volume{Writer: ClientName("a"), Token: 1})
-		if got := m.Uptake(7); (got.Pending != "") != c.pending || (got.Caveat != "") != c.caveat {
+		if got := m.Uptake(7); (got.Pending != "") != c.pending || got.Caveat != "" {
 			t.Errorf("after %+v: got %+v", c.report, got)
 		}
 	}

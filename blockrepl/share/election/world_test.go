@@ -67,7 +67,6 @@ type host struct {
 	name    string
 	address netip.Addr
 	process *process // nil if the gateway does not run
-	old     bool     // it runs 0.5.0
 
 	offServers, offClients, noCarrier bool
 	cordoned, serverStops             bool
@@ -230,7 +229,7 @@ func (w *world) check() {
 func (h *host) start() {
 	h.withdraw()
 	h.process = &process{Gateway: Gateway{floats: true}, host: h, id: h.w.rng.Uint64(), reportAt: h.w.now + h.w.upTo(ReportEvery)}
-	h.process.define()
+	h.process.Define(&h.w.share)
 }
 
 func (h *host) withdraw() {

@@ -31,12 +31,6 @@ type Host interface {
 	Take(ctx context.Context, share Share, clientName string) (Holding, error)
 }
 
-// Listener is a Host that can hear the clients of a share that nobody serves.
-type Listener interface {
-	// Listen returns the first client that tries to reach the share, or the zero address after the time d. It answers no client.
-	Listen(ctx context.Context, share Share, d time.Duration) (netip.Addr, error)
-}
-
 // Reach is what a host has found out about a share's network.
 type Reach struct {
 	Own      netip.Addr   // the host's own address on that network

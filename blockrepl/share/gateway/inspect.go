@@ -61,13 +61,6 @@ func (g *gateway) judge(ctx context.Context, p *election.Proposal) election.Verd
 	if !g.Serves(p.Definition) {
 		return election.Verdict{ID: p.ID, Skipped: true}
 	}
-	if host, ok := g.Host.(Listener); ok && p.Listen {
-		caller, err := host.Listen(ctx, p.Definition, election.ListenTime)
-		if err != nil {
-			return election.Verdict{ID: p.ID, Obstacle: election.Text(err.Error())}
-		}
-		return election.Verdict{ID: p.ID, Listened: true, Caller: caller}
-	}
 	found, err := g.tryToInspect(ctx, p.Definition, []netip.Addr{p.Definition.Address.Addr()})
 	if err != nil {
 		found.Obstacle = "it cannot find out whether the address is free: " + err.Error()

@@ -133,7 +133,7 @@ func (h *holding) Export(ctx context.Context, share gateway.Share, state gateway
 		if err != nil {
 			return err
 		}
-		way, err := h.makeEntrance(share, request.Link, running)
+		way, err := h.makeEntrance(share, running)
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.export = running
@@ -145,13 +145,6 @@ func (h *holding) Export(ctx context.Context, share gateway.Share, state gateway
 // prepare returns the request for the kind, and opens the layer if there is one.
 func (h *holding) prepare(ctx context.Context, share gateway.Share, state gateway.State) (request export.Request, err error) {
 	request = export.Request{Share: share, Device: h.device.Device, State: state, IsAllZeroes: h.device.IsAllZeroes}
-	if share.Address.IsValid() {
-		network, err := h.host.networks.Find(share.Address)
-		if err != nil {
-			return request, err
-		}
-		request.Link = network.Link
-	}
 	if err := h.growDevice(ctx, share.SizeBytes); err != nil { // a resize that is stuck must not keep the clients waiting
 		h.log.Warn("share is exported with its earlier size", "err", err)
 	}
@@ -170,7 +163,7 @@ func (h *holding) prepare(ctx context.Context, share gateway.Share, state gatewa
 	return request, os.MkdirAll(request.Dir, 0o700)
 }
 
-func (h *holding) makeEntrance(share gateway.Share, link string, running export.Export) (entrance, error) {
+func (h *holding) makeEntrance(share gateway.Share, running export.Export) (entrance, error) {
 	listener := running.Listener()
 	if !share.Address.IsValid() {
 		r, err := startRelay(netip.AddrPortFrom(h.host.options.RelayAddress, uint16(share.Port)), listener, guestsOf(share), relaySilenceMax, h.log)
@@ -179,10 +172,11 @@ func (h *holding) makeEntrance(share gateway.Share, link string, running export.
 		}
 		return r, nil
 	}
-	place := address.Place{
-		Address: share.Address, Port: listener.Address.Port(), NetworkLink: link,
-		Namespace: listener.Namespace, Link: listener.Link, HostLink: listener.HostLink,
+	network, err := h.host.networks.Find(share.Address)
+	if err != nil {
+		return nil, err
 	}
+	place := address.Place{Address: share.Address, Port: listener.Address.Port(), Link: network.Link}
 	if err := h.amendNote(func(n *note) { n.Place = &place }); err != nil {
 		return nil, err
 	}
@@ -258,11 +252,6 @@ func (h *holding) Renew(lease time.Duration, earlier []gateway.Connection) error
 		return errors.Join(errors.New("the share is being withdrawn from this host"), h.device.Err())
 	case h.entrance == nil:
 		return errNotExported
-	}
-	if relinker, ok := h.export.(export.Relinker); ok {
-		if err := relinker.Relink(); err != nil {
-			return err
-		}
 	}
 	if err := h.entrance.Renew(lease, earlier); err != nil {
 		return err

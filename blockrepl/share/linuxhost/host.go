@@ -111,11 +111,7 @@ func (h *Host) Check(share gateway.Share) error {
 		return err
 	}
 	if share.Address.IsValid() {
-		network, err := h.networks.Find(share.Address)
-		if checker, ok := kind.(export.LinkChecker); ok && err == nil && network.Carrier {
-			err = checker.CheckLink(network.Link)
-		}
-		if err != nil {
+		if _, err := h.networks.Find(share.Address); err != nil {
 			return err
 		}
 	}
@@ -160,13 +156,6 @@ var protocolPorts = map[client.ShareKind]uint16{client.ShareNFS: 2049, client.Sh
 func (h *Host) FindStranger(ctx context.Context, share gateway.Share) (string, error) {
 	stranger, err := h.networks.FindStranger(ctx, share.Address, protocolPorts[share.Kind], h.floating(share.Serial))
 	return stranger.String(), err
-}
-
-var _ gateway.Listener = (*Host)(nil)
-
-// Listen implements gateway.Listener.
-func (h *Host) Listen(ctx context.Context, share gateway.Share, d time.Duration) (netip.Addr, error) {
-	return h.networks.Listen(ctx, share.Address, protocolPorts[share.Kind], d)
 }
 
 // floating returns the address of a share that this host has exported, or nil.

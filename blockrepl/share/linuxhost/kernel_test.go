@@ -137,7 +137,7 @@ func (s *fakeServer) write(text string) <-chan error {
 type fakeExport struct{ *fakeServer }
 
 func (e fakeExport) Listener() export.Listener {
-	return export.Listener{Link: e.request.Link, Address: netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), testPort)}
+	return export.Listener{Address: netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), testPort)}
 }
 func (e fakeExport) Update(context.Context, gateway.Share) error { return e.step("update") }
 func (e fakeExport) Check() error                                { return nil }

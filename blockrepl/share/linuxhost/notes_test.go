@@ -1,16 +1,17 @@
 package linuxhost
 
 import (
-	"bytes"
 	"errors"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/address"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
@@ -25,15 +26,13 @@ func openHost(t *testing.T, o Options) *Host {
 	return host
 }
 
-func TestNoteOfVersion1IsReadWhole(t *testing.T) {
+func TestNoteOfVersion1IsRead(t *testing.T) {
 	n, err := readNote("testdata/v1")
 	check(t, err)
-	held := openHost(t, Options{RunDir: t.TempDir()}).newHolding(testSerial, n)
-	check(t, held.amendNote(func(*note) {}))
-	got, _ := os.ReadFile(filepath.Join(held.dir, noteName))
-	want, _ := os.ReadFile("testdata/v1/" + noteName)
-	if !bytes.Equal(got, want) {
-		t.Errorf("got %s, want %s", got, want)
+	place := address.Place{Address: netip.MustParsePrefix("10.0.0.200/24"), Port: 2049, Link: "bond0.7"}
+	want := note{Version: 1, Volume: "files", Kind: client.ShareNFS, BackendID: "blockrepl-share:ABC", Layered: true, Exported: true, Place: &place}
+	if !reflect.DeepEqual(n, want) {
+		t.Errorf("got %+v at %+v, want %+v at %+v", n, n.Place, want, place)
 	}
 }
 

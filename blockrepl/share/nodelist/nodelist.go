@@ -1,5 +1,5 @@
 // Package nodelist has the steps that keep a share of nodes, as a Kubernetes claim has it: the first node creates the
-// share, and the last one removes it. A server runs the steps. Only beside a server of 0.5.0 does the sender run them.
+// share, and the last one removes it. A server runs the steps.
 package nodelist
 
 import (
@@ -10,24 +10,16 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 )
 
-// Shares has the operations that the steps use. A *client.Client implements it.
+// Shares has the operations that the steps use.
 type Shares interface {
 	Share(ctx context.Context, volume string) (client.ShareStatus, error)
 	CreateShare(ctx context.Context, volume string, q client.CreateShareRequest) (client.ShareReport, error)
 	SetShare(ctx context.Context, volume string, q client.SetShareRequest) (client.ShareReport, error)
-	RemoveShare(ctx context.Context, volume string, q client.RemoveShareRequest) (client.ShareReport, error)
-}
-
-// Send has a server apply a valid request, or applies it here if the server is too old for that.
-func Send(ctx context.Context, c *client.Client, volume string, q client.ShareNodesRequest) (client.ShareNodesReport, error) {
-	report, err := c.ChangeShareNodes(ctx, volume, q)
-	if errors.Is(err, errors.ErrUnsupported) {
-		return Apply(ctx, c, volume, q)
-	}
-	return report, err
+	DeleteShare(ctx context.Context, volume string, q client.RemoveShareRequest) (client.ShareReport, error)
 }
 
 // Check returns an error unless the request asks for exactly one change.
@@ -65,7 +57,7 @@ func create(ctx context.Context, s Shares, volume string, q client.ShareNodesReq
 func add(ctx context.Context, s Shares, volume string, share *client.ShareStatus, q client.ShareNodesRequest) (client.ShareNodesReport, error) {
 	if !sharespec.IsForNodes(&share.Share) {
 		return client.ShareNodesReport{}, &client.CommandError{Code: client.CodeRefused, Cause: client.CauseExists,
-			Text: fmt.Sprintf("volume %s has a share outside Kubernetes; first type `blockrepl share remove %[1]s`", volume)}
+			Text: fmt.Sprintf("volume %s has a share outside Kubernetes; first type `%v`", volume, finding.Run("share remove", volume))}
 	}
 	report, err := s.SetShare(ctx, volume, client.SetShareRequest{Initiators: new(append(slices.Clone(share.Initiators), q.Add))})
 	if err != nil && share.Gateway == "" {
@@ -85,7 +77,7 @@ func remove(ctx context.Context, s Shares, volume string, share *client.Share, q
 	}
 	others := slices.DeleteFunc(slices.Clone(share.Initiators), func(name string) bool { return q.RemoveAll || name == q.Remove })
 	if len(others) == 0 {
-		_, err := s.RemoveShare(ctx, volume, client.RemoveShareRequest{Disconnect: true})
+		_, err := s.DeleteShare(ctx, volume, client.RemoveShareRequest{Disconnect: true})
 		return client.ShareNodesReport{Share: *share, Removed: err == nil}, err
 	}
 	report, err := s.SetShare(ctx, volume, client.SetShareRequest{Initiators: &others})

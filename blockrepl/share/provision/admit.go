@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -42,7 +43,7 @@ func admit(ctx context.Context, v *volume.Volume, spec *client.ShareSpec) (forma
 		return false, fmt.Errorf("%w: volume %s has the option shared, so nothing would stop a gateway and another client from writing to it at once; clone it to a volume without that option",
 			replica.ErrRefused, v.Name())
 	case v.Standby() != nil && v.Standby().Successor != nil:
-		return false, fmt.Errorf("%w: another cluster has taken over volume %s; see `blockrepl status %[2]s`", replica.ErrRefused, v.Name())
+		return false, finding.Errorf("%w: another cluster has taken over volume %s; see `%v`", replica.ErrRefused, v.Name(), finding.Run("status", v.Name()))
 	}
 	if err := cmp.Or(v.CheckNoStandby(), v.CheckConsistent()); err != nil {
 		return false, err

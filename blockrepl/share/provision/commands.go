@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
@@ -115,7 +116,7 @@ func (s *Service) Remove(ctx context.Context, id record.VolumeID, q client.Remov
 	}
 	r.ShareStatus = s.statusWithClients(ctx, id, q)
 	if !q.DryRun && cmp.Or(checkRight(ctx, &r.ShareSpec), checkNoClients(&r.ShareStatus, q)) == nil {
-		if err := s.noteStranded(ctx, id, &r.ShareStatus, q.NoMajority); err != nil {
+		if err := s.noteWithdrawn(ctx, id, &r.Share, q.NoMajority); err != nil {
 			return r, err
 		}
 	}
@@ -127,7 +128,7 @@ func (s *Service) Remove(ctx context.Context, id record.VolumeID, q client.Remov
 	}
 	s.emit(client.EventShareRemoved, r.Share, "the share was removed")
 	if err := s.awaitWithdrawal(ctx, id); err != nil {
-		return r, fmt.Errorf("%w: share %s is removed, but its gateway may still hold the volume: %v; see `blockrepl status %[2]s`", replica.ErrIncomplete, r.Volume, err)
+		return r, finding.Errorf("%w: share %s is removed, but its gateway may still hold the volume: %v; see `%v`", replica.ErrIncomplete, r.Volume, err, finding.Run("status", r.Volume))
 	}
 	r.ShareStatus = client.ShareStatus{Share: r.Share, State: client.ShareUnserved, Reason: "it was removed"}
 	return r, nil
@@ -194,7 +195,7 @@ func (s *Service) forget(ctx context.Context, id record.VolumeID, dormant *clien
 	if err := checkRight(ctx, &dormant.ShareSpec); err != nil || q.DryRun {
 		return r, err
 	}
-	if err := s.storeStranded(ctx, q.NoMajority, s.strandDormant(id, dormant)); err != nil {
+	if err := s.noteWithdrawn(ctx, id, dormant, q.NoMajority); err != nil {
 		return r, err
 	}
 	e := sharemeta.EntryIn(s.dir.Metadata(), id)

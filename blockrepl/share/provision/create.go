@@ -16,8 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
@@ -51,7 +51,6 @@ type creation struct {
 	planned sharemeta.ShareDefinition
 	dormant *client.Share // the dormant share that the new one has replaced, or nil
 	formats bool          // the volume was all zeroes, and a gateway makes a file system in it
-	risk    risk          // from the clients of an earlier share
 }
 
 // Create gives a volume a share. It returns a *replica.ElsewhereError unless this server is the volume's master.
@@ -60,9 +59,6 @@ func (s *Service) Create(ctx context.Context, v *volume.Volume, q client.CreateS
 	q.Target = sharespec.NormalizeName(q.Kind, q.Target)
 	if err := cmp.Or(sharespec.Check(&q.ShareSpec), sharespec.CheckSecretOf(&q.ShareSpec, q.Secret), sharespec.CheckIdentity(q.Kind, q.Serial, q.Target)); err != nil {
 		return r, fmt.Errorf("%w: %w", relay.ErrBadRequest, err)
-	}
-	if old := s.oldServers(); len(old) > 0 {
-		return r, fmt.Errorf("%w: release 0.4.0 knows no shares, and still runs on %s; first upgrade or retire every such server", replica.ErrRefused, roster.Listed(old))
 	}
 	if err := s.checkMaster(ctx, v); err != nil {
 		return r, err
@@ -79,29 +75,15 @@ func (s *Service) Create(ctx context.Context, v *volume.Volume, q client.CreateS
 		if r.ShareStatus, err = c.check(ctx); err != nil {
 			return r, err
 		}
-		if err := c.listenForSessions(ctx, &r.ShareStatus); err != nil {
-			return r, err
-		}
-		if c.risk.why != "" {
-			r.Warnings = append(r.Warnings, c.risk.warning())
-		}
 		if q.DryRun {
 			return r, nil
 		}
 		if r.Already, err = c.store(ctx); err != nil {
-			return r, c.withRisk(err)
+			return r, err
 		}
 	}
 	r.ShareStatus, err = c.await(ctx, !r.Already)
-	return r, c.withRisk(err)
-}
-
-// withRisk adds the warning about earlier clients to an error. A repeated command may not warn, because reserve forgets them.
-func (c *creation) withRisk(err error) error {
-	if err == nil || c.risk.why == "" {
-		return err
-	}
-	return fmt.Errorf("%w; also, %s", err, c.risk.warning())
+	return r, err
 }
 
 // plan derives the share's definition from this server's directory, and refuses a conflict with another share. It
@@ -118,10 +100,11 @@ func (c *creation) plan(ctx context.Context) (already bool, err error) {
 	}
 	if e := sharemeta.EntryIn(t, id); e.Definition != nil && !e.Pending {
 		if e.Definition.Stopped {
-			return false, fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s has a share already, which is stopped; to serve it: blockrepl share start %[2]s", replica.ErrRefused, c.v.Name()))
+			return false, fault.Because(client.CauseExists, finding.Errorf("%w: volume %s has a share already, which is stopped; to serve it: %v", replica.ErrRefused, c.v.Name(), finding.Run("share start", c.v.Name())))
 		}
 		if !c.asksFor(e.Definition) {
-			return false, fault.Because(client.CauseExists, fmt.Errorf("%w: volume %s has another share already; see `blockrepl share show %[2]s`, and change it with `share set` or remove it", replica.ErrRefused, c.v.Name()))
+			return false, fault.Because(client.CauseExists, finding.Errorf("%w: volume %s has another share already; see `%v`, and change it with `share set` or remove it",
+				replica.ErrRefused, c.v.Name(), finding.Run("share show", c.v.Name())))
 		}
 		c.planned = *e.Definition
 		return true, nil
@@ -185,8 +168,8 @@ func (c *creation) checkRivals(ctx context.Context) error {
 	case !t.ScopeOf(sender).HasVolume(other.Name, other.ID):
 		return fault.Because(client.CauseInUse, fmt.Errorf("%w: %s is in use by another share", replica.ErrRefused, rival.What))
 	case rival.Pending:
-		return fault.Because(client.CauseInUse, fmt.Errorf("%w: %s is in use by share %s, which is being created; if that command was interrupted: blockrepl share remove %[3]s",
-			replica.ErrRefused, rival.What, other.Name))
+		return fault.Because(client.CauseInUse, finding.Errorf("%w: %s is in use by share %s, which is being created; if that command was interrupted: %v",
+			replica.ErrRefused, rival.What, other.Name, finding.Run("share remove", other.Name)))
 	}
 	return fault.Because(client.CauseInUse, fmt.Errorf("%w: %s is in use by share %s", replica.ErrRefused, rival.What, other.Name))
 }
@@ -223,7 +206,7 @@ func (c *creation) check(ctx context.Context) (status client.ShareStatus, err er
 	if err != nil {
 		return status, err
 	}
-	if c.risk, err = c.reviewEarlierClients(ctx); err != nil {
+	if err := c.checkEarlierClients(ctx); err != nil {
 		return status, err
 	}
 	status = client.ShareStatus{Share: c.share(), State: client.ShareUnserved, Reason: "it is not created yet"}
@@ -275,8 +258,8 @@ func (c *creation) store(ctx context.Context) (already bool, err error) {
 	if already, err := c.plan(ctx); err != nil || already {
 		return already, err
 	}
-	if dormant, revives := c.replacedDormant(); dormant != nil && !revives {
-		if err := c.storeStranded(ctx, force, c.strandDormant(entry.Volume, dormant)); err != nil {
+	if dormant := sharemeta.DormantIn(c.dir.Metadata(), entry.Volume); dormant != nil {
+		if err := c.noteWithdrawn(ctx, entry.Volume, dormant, force); err != nil {
 			return false, err
 		}
 	}
@@ -314,13 +297,7 @@ func (c *creation) reserve(ctx context.Context, round *dirsync.Round[sharemeta.S
 	if err := c.dir.CatchUp(ctx, c.q.NoMajority); err != nil {
 		return err
 	}
-	if err := cmp.Or(c.checkProject(ctx), c.checkRivals(ctx), c.v.CheckConsistent(), checkUnused(ctx, c.v)); err != nil {
-		return err
-	}
-	if err := c.settleStranded(ctx, c.v.UUID(), &c.planned, c.q.ClientsStopped || c.risk.why != "", c.q.NoMajority); err != nil {
-		return err
-	}
-	return c.checkStranded(ctx, c.v, &c.planned)
+	return cmp.Or(c.checkProject(ctx), c.checkRivals(ctx), c.v.CheckConsistent(), checkUnused(ctx, c.v), c.checkEarlierClients(ctx))
 }
 
 // await waits until a gateway serves the share, unless the request says not to. If none does, it removes the share again,
@@ -374,7 +351,7 @@ func (c *creation) undo(ctx context.Context, id record.VolumeID, why string) err
 		err = c.awaitWithdrawal(ctx, id)
 	}
 	if err != nil && !errors.Is(err, relay.ErrNotFound) {
-		return fmt.Errorf("%w: no gateway serves the new share (%s), and it may not be removed completely: %v; see `blockrepl share list`", replica.ErrIncomplete, why, err)
+		return finding.Errorf("%w: no gateway serves the new share (%s), and it may not be removed completely: %v; see `%v`", replica.ErrIncomplete, why, err, finding.Run("share list"))
 	}
 	if c.formats && !c.isStillBlank(ctx) {
 		return fmt.Errorf("%w: the share was not created, because no gateway served it: %s; a gateway may have left a new file system in volume %s", replica.ErrIncomplete, why, c.v.Name())

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
@@ -44,8 +45,8 @@ func checkLeaving(t *directory.Metadata, project string, leaves func(*directory.
 		return nil
 	}
 	slices.Sort(names)
-	err := fmt.Errorf("%w: %s would leave project %s with a share, which admits that project's clients; first type `blockrepl share remove %s`",
-		replica.ErrRefused, units.Some(names, namesListedMax), project, names[0])
+	err := finding.Errorf("%w: %s would leave project %s with a share, which admits that project's clients; first type `%v`",
+		replica.ErrRefused, units.Some(names, namesListedMax), project, finding.Run("share remove", names[0]))
 	return fault.Because(client.CauseInUse, fault.WithFlagAdvice(err, "or, if these clients may keep their access, have an admin add --keep-shares"))
 }
 

@@ -27,13 +27,13 @@ func TestShareDoesNotLeaveItsProjectUnasked(t *testing.T) {
 		for _, dry := range []bool{true, false} {
 			refused(a.Rename(ctx, "v1", client.RenameRequest{To: "other", DryRun: dry}))
 			refused(a.SetProject(ctx, "shop", client.ProjectRequest{Patterns: []string{"v0"}, DryRun: dry}))
-			refused(a.RemoveProject(ctx, "shop", client.RemoveProjectRequest{KeepVolumes: true, DryRun: dry}))
+			refused(a.DeleteProject(ctx, "shop", client.RemoveProjectRequest{KeepVolumes: true, DryRun: dry}))
 		}
 		c.Must(a.SetProject(ctx, "shop", client.ProjectRequest{Patterns: []string{"v?", "w?"}}))
 		c.Must(a.Rename(ctx, "v1", client.RenameRequest{To: "w1"}))
 		c.Must(a.Rename(ctx, "w1", client.RenameRequest{To: "other", KeepShares: true}))
 		c.Must(a.SetProject(ctx, "shop", client.ProjectRequest{Patterns: []string{"v0"}, KeepShares: true}))
-		c.Must(a.RemoveProject(ctx, "shop", client.RemoveProjectRequest{KeepVolumes: true, KeepShares: true}))
+		c.Must(a.DeleteProject(ctx, "shop", client.RemoveProjectRequest{KeepVolumes: true, KeepShares: true}))
 	})
 }
 

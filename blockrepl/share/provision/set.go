@@ -8,11 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -129,9 +127,7 @@ func (a *amendment) review(ctx context.Context, share client.Share) (risks []str
 	}
 	newSecret := a.next.Secret != a.was.Secret
 	status := a.statusWithClients(ctx, a.id, client.RemoveShareRequest{Disconnect: !newSecret, NoMajority: a.q.NoMajority})
-	if a.was.Stopped {
-		a.addStranded(&status)
-	}
+	status.ClientsUnknown = status.ClientsUnknown || a.was.Stopped
 	if why := whyLoginsFail(&status); newSecret && why != "" {
 		risks = append(risks, why+"; give each client the new secret now, and log out and in again there")
 	}
@@ -149,18 +145,6 @@ func (a *amendment) review(ctx context.Context, share client.Share) (risks []str
 		return nil, fmt.Errorf("%w: no gateway could start the changed share: %s; mend that first", replica.ErrRefused, obstacles(lost))
 	}
 	return append(risks, "not every gateway can start the changed share: "+obstacles(lost)), nil
-}
-
-// addStranded adds the clients that the share's stop has left waiting.
-func (a *amendment) addStranded(status *client.ShareStatus) {
-	for _, entry := range sharemeta.AllStranded(a.dir.Metadata()) {
-		for _, share := range entry.Shares {
-			if entry.Volume == a.id && !share.Idle && share.ReconnectsTo(&a.was) {
-				status.AwaitedClients = append(status.AwaitedClients, share.Clients...)
-				status.ClientsUnknown = len(status.AwaitedClients) == 0
-			}
-		}
-	}
 }
 
 // whyLoginsFail says which clients a new secret would lock out, or returns "". A session logs in again at each takeover,
@@ -201,29 +185,12 @@ func (a *amendment) await(ctx context.Context, share *client.Share) (caveat stri
 	}
 	ctx, cancel := context.WithTimeout(ctx, uptakeWait)
 	defer cancel()
-	switch uptake := a.awaitUptake(ctx, stored.Version); {
+	switch uptake := a.Gateways.AwaitUptake(ctx, a.id, stored.Version); {
 	case uptake.Pending == "":
 		return uptake.Caveat, nil
 	case a.q.NoMajority: // there may be no master to ask
 		return "no gateway has confirmed the change: " + uptake.Pending, nil
 	default:
 		return "", fmt.Errorf("%w: the change of share %s is stored, but not applied yet: %s; repeat the command to wait again", replica.ErrIncomplete, share.Volume, uptake.Pending)
-	}
-}
-
-// awaitUptake accepts no doubt about a rule while a gateway holds the share, because a holder of 0.5.0 lets a read-only
-// network write until it has released the share.
-func (a *amendment) awaitUptake(ctx context.Context, version uint64) election.Uptake {
-	for {
-		uptake := a.Gateways.AwaitUptake(ctx, a.id, version)
-		if uptake.Caveat == "" || len(a.next.Rules) == 0 {
-			return uptake
-		}
-		if status, _ := a.status(ctx, a.id); status.State == client.ShareUnserved && status.Gateway == "" && ctx.Err() == nil {
-			return uptake
-		}
-		if !clock.Sleep(ctx, servedPoll) {
-			return election.Uptake{Pending: uptake.Caveat}
-		}
 	}
 }

@@ -16,15 +16,16 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
@@ -44,8 +45,6 @@ type Gateways interface {
 	Led(id record.VolumeID) (client.ShareStatus, bool)
 	// Check asks the running gateways whether they could serve a share that the directory does not have yet.
 	Check(ctx context.Context, share client.Share, secret client.ShareSecret) ([]client.ShareGateway, error)
-	// Listen has one of the gateways listen for a while, and returns a client that tries to reach a proposed share, if any.
-	Listen(ctx context.Context, share client.Share, gateways []client.ShareGateway) (netip.Addr, error)
 	// Review returns the gateways that say that they could not start a share after a change, with their reasons.
 	Review(ctx context.Context, changed client.Share, secret client.ShareSecret) []client.ShareGateway
 	// AwaitUptake returns what has become of a version of a share, once that version is no longer pending or ctx has ended.
@@ -61,9 +60,8 @@ type Service struct {
 	// Gateways must not change once the cluster has a share.
 	Gateways Gateways
 
-	host       *volume.Host
-	dir        *dirsync.Directory
-	oldServers func() []record.ServerID
+	host *volume.Host
+	dir  *dirsync.Directory
 
 	retireJob *jobs.Job
 	eventJob  *jobs.Job
@@ -71,9 +69,9 @@ type Service struct {
 	seen      map[string]sighting // by the id of the volume; owned by eventJob
 }
 
-// New returns the Service of a server. oldServers returns the servers that run release 0.4.0.
-func New(host *volume.Host, dir *dirsync.Directory, gateways Gateways, oldServers func() []record.ServerID) *Service {
-	s := &Service{Gateways: gateways, host: host, dir: dir, oldServers: oldServers}
+// New returns the Service of a server.
+func New(host *volume.Host, dir *dirsync.Directory, gateways Gateways) *Service {
+	s := &Service{Gateways: gateways, host: host, dir: dir}
 	s.retireJob = host.Jobs.Add(jobs.Kind{Name: "retire superseded shares", Routine: true}, s.retireSuperseded)
 	s.eventJob = host.Jobs.Add(jobs.Kind{Name: "watch shares", Routine: true}, s.emitEvents)
 	wake := func() {
@@ -192,7 +190,7 @@ func (s *Service) Led() (list []client.ShareStatus) {
 
 func errNoShare(t *directory.Metadata, id record.VolumeID) error {
 	v, _ := t.Volume(id)
-	return fmt.Errorf("%w: volume %s has no share; see `blockrepl share list`", relay.ErrNotFound, cmp.Or(v.Name, id.String()))
+	return finding.Errorf("%w: volume %s has no share; see `%v`", relay.ErrNotFound, cmp.Or(v.Name, id.String()), finding.Run("share list"))
 }
 
 // Has reports whether a volume has a share, as far as this server knows. It does not block.
@@ -212,8 +210,8 @@ func (s *Service) CheckUnshared(v *volume.Volume) error {
 	if !s.Has(v.UUID()) || s.IsStopped(v.UUID()) {
 		return nil
 	}
-	return fault.Because(client.CauseInUse, fmt.Errorf("%w: volume %s has a share, whose clients would corrupt the changed content; unmount it on all clients, and first type `blockrepl share stop %[2]s` or `blockrepl share remove %[2]s`",
-		replica.ErrRefused, v.Name()))
+	return fault.Because(client.CauseInUse, finding.Errorf("%w: volume %s has a share, whose clients would corrupt the changed content; unmount it on all clients, and first type `%v` or `%v`",
+		replica.ErrRefused, v.Name(), finding.Run("share stop", v.Name()), finding.Run("share remove", v.Name())))
 }
 
 // CheckResize refuses a size of which a volume's share could not offer all.
@@ -222,9 +220,9 @@ func (s *Service) CheckResize(v *volume.Volume, sizeBytes int64) error {
 	if d == nil || d.BlockSize == 0 || sizeBytes <= v.State().Size || sizeBytes%int64(d.BlockSize) == 0 {
 		return nil
 	}
-	block := uint64(d.BlockSize)
-	return fault.Because(client.CauseInvalid, fmt.Errorf("%w: share %s has blocks of %d bytes, so the size must be a multiple of that, such as %d",
-		replica.ErrRefused, v.Name(), block, (uint64(sizeBytes)/block+1)*block))
+	const mib = 1 << 20
+	return fault.Because(client.CauseInvalid, fmt.Errorf("%w: share %s has blocks of %s, so the size must be a multiple of that, such as %s",
+		replica.ErrRefused, v.Name(), units.Bytes(int64(d.BlockSize)), units.Exact((sizeBytes/mib+1)*mib)))
 }
 
 // Remember makes an archived volume's share the dormant share of the volume that has been restored from it, or that
@@ -241,7 +239,7 @@ func (s *Service) Remember(id record.VolumeID, share *client.Share) {
 	}
 	entries := []directory.Entry{sharemeta.Share{Volume: id, Dormant: sharemeta.DormantShare{Version: was.Version + 1, Share: share}}.Entry()}
 	if old := was.Share; old != nil && (share == nil || share.Serial != old.Serial || share.Target != old.Target) {
-		entries = append(entries, s.strandDormant(id, old)...)
+		entries = append(entries, sharemeta.AddStranded(s.dir.Metadata(), id, old)...)
 	}
 	_ = s.dir.Put(entries...) // it fails only for a zero id
 }

@@ -104,9 +104,7 @@ func TestShareSurvivesARestartAndNeedsAMajority(t *testing.T) {
 		ctx := t.Context()
 		created, err := c.Operator(2).CreateShare(ctx, "v0", atAddress)
 		c.Must(nil, err)
-		for i := range c.Servers {
-			c.Kill(i)
-		}
+		c.KillAll()
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		if got, err := c.Operator(1).Share(ctx, "v0"); err != nil || !got.Share.Equal(&created.Share) {
@@ -115,10 +113,10 @@ func TestShareSurvivesARestartAndNeedsAMajority(t *testing.T) {
 		c.Kill(1)
 		c.Kill(2)
 		time.Sleep(time.Minute)
-		if _, err := c.Operator(0).RemoveShare(ctx, "v0", client.RemoveShareRequest{}); !client.IsRefusal(err) {
+		if _, err := c.Operator(0).DeleteShare(ctx, "v0", client.RemoveShareRequest{}); !client.IsRefusal(err) {
 			t.Errorf("a removal without a majority: %v", err)
 		}
-		if _, err := c.Operator(0).RemoveShare(ctx, "v0", client.RemoveShareRequest{NoMajority: true}); client.IsRefusal(err) || c.Servers[0].Shares().Has(c.Servers[0].Volume("v0").UUID()) {
+		if _, err := c.Operator(0).DeleteShare(ctx, "v0", client.RemoveShareRequest{NoMajority: true}); client.IsRefusal(err) || c.Servers[0].Shares().Has(c.Servers[0].Volume("v0").UUID()) {
 			t.Errorf("a forced removal: %v", err)
 		}
 	})
@@ -143,7 +141,7 @@ func TestOperatorManagesOnlySharesWithAPortOfTheCluster(t *testing.T) {
 		c.Must(a.CreateShare(root, "v0", atAddress))
 		wantLack(a.SetShare(ann, "v0", client.SetShareRequest{RootSquash: new(true)}))
 		wantLack(a.MoveShare(ann, "v0", client.MoveShareRequest{}))
-		wantLack(a.RemoveShare(ann, "v0", client.RemoveShareRequest{}))
+		wantLack(a.DeleteShare(ann, "v0", client.RemoveShareRequest{}))
 
 		foreign, err := a.CreateShare(root, "v2", atAnyPort)
 		c.Must(nil, err)
@@ -158,7 +156,7 @@ func TestOperatorManagesOnlySharesWithAPortOfTheCluster(t *testing.T) {
 		if err != nil || len(list.Shares) != 2 || len(status.Shares) != 2 {
 			t.Errorf("the operator sees %+v and %+v, %v; want v0 and v1", list.Shares, status.Shares, err)
 		}
-		c.Must(a.RemoveShare(ann, "v1", client.RemoveShareRequest{}))
+		c.Must(a.DeleteShare(ann, "v1", client.RemoveShareRequest{}))
 	})
 }
 
@@ -194,19 +192,5 @@ func TestFailedCreationThatLeavesAFileSystemIsIncomplete(t *testing.T) {
 		want("the volume gets a file system", client.OutcomeIncomplete)
 		time.Sleep(time.Minute) // virtual time, in which the writer's attachment ends
 		want("the volume had a file system", client.OutcomeRefused)
-	})
-}
-
-func TestFailedCreationStillWarnsOfEarlierClients(t *testing.T) {
-	withVolumes(t, func(t *testing.T, c *servertest.Cluster, g *servertest.Gateways) {
-		ctx, a := t.Context(), c.Operator(0)
-		same := atAddress
-		same.Serial = strings.Repeat("1", 32)
-		c.Must(a.CreateShare(ctx, "v0", same))
-		c.Must(a.DeleteShare(ctx, "v0", client.RemoveShareRequest{}))
-		g.Fail("it cannot mount")
-		if _, err := a.CreateShare(ctx, "v1", same); !client.IsRefusal(err) || !strings.Contains(err.Error(), "can corrupt") {
-			t.Errorf("got %v, want a refusal with the warning", err)
-		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
@@ -41,9 +42,6 @@ func (s *Service) Stop(ctx context.Context, v *volume.Volume, q client.StopShare
 	if q.DryRun {
 		return r, nil
 	}
-	if err := s.noteStranded(ctx, id, &status, q.NoMajority); err != nil {
-		return r, err
-	}
 	if err := s.storeStopped(ctx, id, d, true, q.NoMajority); err != nil {
 		return r, err
 	}
@@ -51,7 +49,7 @@ func (s *Service) Stop(ctx context.Context, v *volume.Volume, q client.StopShare
 		s.emit(client.EventShareStopped, share, "the share was stopped")
 	}
 	if err := awaitDetachment(ctx, v); err != nil {
-		return r, fmt.Errorf("%w: share %s is stopped, but its gateway may still hold the volume: %v; see `blockrepl status %[2]s`", replica.ErrIncomplete, r.Volume, err)
+		return r, finding.Errorf("%w: share %s is stopped, but its gateway may still hold the volume: %v; see `%v`", replica.ErrIncomplete, r.Volume, err, finding.Run("status", r.Volume))
 	}
 	return r, nil
 }
@@ -80,7 +78,7 @@ func (s *Service) Start(ctx context.Context, v *volume.Volume, q client.StartSha
 	var why string
 	r.ShareStatus, why, _ = s.awaitServed(ctx, id, q.NoWait || q.DryRun)
 	if why != "" {
-		return r, fmt.Errorf("%w: share %s is started, but no gateway serves it: %s; see `blockrepl share show %[2]s`", replica.ErrIncomplete, share.Volume, why)
+		return r, finding.Errorf("%w: share %s is started, but no gateway serves it: %s; see `%v`", replica.ErrIncomplete, share.Volume, why, finding.Run("share show", share.Volume))
 	}
 	return r, nil
 }
@@ -92,13 +90,7 @@ func (s *Service) prepareStart(ctx context.Context, v *volume.Volume, d *shareme
 		return err
 	}
 	// The gateways may have taken minutes to answer.
-	if err := cmp.Or(v.CheckConsistent(), checkUnused(ctx, v)); err != nil {
-		return err
-	}
-	if err := s.settleStranded(ctx, v.UUID(), d, q.ClientsStopped, q.NoMajority); err != nil || q.ClientsStopped {
-		return err
-	}
-	return s.checkStranded(ctx, v, d)
+	return cmp.Or(v.CheckConsistent(), checkUnused(ctx, v), c.checkEarlierClients(ctx))
 }
 
 // stoppable returns the share of v, if the sender may stop and start it on this server.
@@ -133,8 +125,8 @@ func (s *Service) storeStopped(ctx context.Context, id record.VolumeID, checked 
 	return err
 }
 
-// awaitDetachment returns once no gateway is attached to v. It cannot ask the gateways' servers as a removal does, because
-// at a server of 0.5.0 a gateway keeps reporting on a stopped share.
+// awaitDetachment returns once no gateway is attached to v. Unlike a removal, it also waits for a gateway that does not
+// report, because the operator stops a share in order to use its volume.
 func awaitDetachment(ctx context.Context, v *volume.Volume) error {
 	ctx, cancel := context.WithTimeout(ctx, withdrawalWait)
 	defer cancel()

@@ -44,9 +44,6 @@ func (s *Service) makeDormant(ctx context.Context, v *volume.Volume) error {
 		return err
 	}
 	status, _ := s.status(ctx, id)
-	if err := s.noteStranded(ctx, id, &status, false); err != nil {
-		return err
-	}
 	_, err := s.register(false).Change(ctx, func(t *directory.Metadata) (sharemeta.Share, error) {
 		was := sharemeta.EntryIn(t, id)
 		if !was.IsSuperseded(v.Standby()) {

@@ -2,7 +2,7 @@
 // served (rule N11 of package directory). It is pure.
 //
 //	share.go        a volume's share
-//	encode.go       its encoding, which keeps release 0.5.0 from serving what it does not understand
+//	encode.go       its encoding, with the seal
 //	share_state.go  what a share's gateway leaves to the next one
-//	stranded.go     the clients that a withdrawn share has left waiting
+//	stranded.go     the withdrawn shares, for which clients may still wait
 package sharemeta

@@ -9,7 +9,7 @@ import (
 // plainDefinition has the default encoding.
 type plainDefinition ShareDefinition
 
-// MarshalJSON seals a share that release 0.5.0 must not serve; see sharespec.Seal.
+// MarshalJSON seals the share; see sharespec.Seal.
 func (d ShareDefinition) MarshalJSON() ([]byte, error) {
 	sharespec.Seal(&d.ShareSpec, d.SharedVolume, d.Stopped)
 	return json.Marshal(plainDefinition(d))

@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Share is the entry of a volume's share. Servers of 0.4.0 cannot read it, so package dirsync does not send it to them.
+// Share is the entry of a volume's share.
 //
 // The entry is a setting (rule N14). A creation stores its definition twice under one ballot: first
 // as pending, and for good once no other share has shown the same address, port, serial or target (rule N11).
@@ -72,7 +72,6 @@ const (
 func init() {
 	directory.Define(directory.Kind[Share]{
 		Name:      "share",
-		Since:     directory.Since050,
 		Key:       func(s *Share) directory.Key { return ShareKey(s.Volume) },
 		Check:     (*Share).check,
 		Large:     true,

@@ -11,7 +11,7 @@ import (
 
 // ShareState is the entry with the bytes that a share's gateway leaves to the next one, such as iSCSI's persistent
 // reservations. Only the volume's master writes it; see package arbiter. A snapshot or a clone does not contain it, and
-// a rollback does not change it. Servers of 0.4.0 cannot read this entry, so package dirsync does not send it to them.
+// a rollback does not change it.
 type ShareState struct {
 	Volume record.VolumeID `json:"volume"`
 	// Epoch is that of the master that has written the entry. Together with Number it is the entry's version.
@@ -29,7 +29,6 @@ type ShareState struct {
 func init() {
 	directory.Define(directory.Kind[ShareState]{
 		Name:      "share_state",
-		Since:     directory.Since050,
 		Key:       func(s *ShareState) directory.Key { return ShareStateKey(s.Volume) },
 		Check:     (*ShareState).check,
 		Large:     true,

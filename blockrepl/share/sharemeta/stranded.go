@@ -6,38 +6,34 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 const (
 	strandedKind = "share_stranded"
-	// strandedMax bounds the shares in an entry, which forgets the oldest idle or inherited one, or else the oldest.
-	strandedMax = 8
-	// StrandedClientsMax bounds the clients that are named for each share.
-	StrandedClientsMax = 5
+	// strandedMax bounds the shares in an entry. It first forgets those whose target a user did not choose.
+	strandedMax = 64
 )
 
 // Stranded is the entry with the shares of a volume that were withdrawn. A client that still has such a share keeps its
-// cache, and reconnects to any share with the same identity. Servers of 0.5.0 ignore the entry.
+// cache, and reconnects to any share with the same identity.
 type Stranded struct {
 	Volume  record.VolumeID `json:"id"`
 	Version uint64          `json:"version"`
 	Shares  []StrandedShare `json:"shares,omitempty"` // the oldest first
 }
 
-// StrandedShare is a share for which clients may still wait.
+// StrandedShare is a share for which clients may still wait. Only servers of 0.6.0 use the fields after Target.
 type StrandedShare struct {
-	Serial  string       `json:"serial"`
-	Target  string       `json:"target,omitempty"`
-	Clients []netip.Addr `json:"clients,omitempty"` // some of them; none if they were unknown, or if Idle
-	// Idle is set if no client was connected or awaited. One that was suspended or cut off earlier may still have the share.
-	Idle bool `json:"idle,omitempty"`
-	// Replaced is set if the volume has had a share with another identity since, whose clients may have written. It is
-	// also set if the share was dormant, because its clients may have written at another site.
-	Replaced bool `json:"replaced,omitempty"`
-	// Inherited is set if the share was only dormant on this volume. Its clients belong to the volume's original.
-	Inherited bool `json:"inherited,omitempty"`
+	Serial    string       `json:"serial"`
+	Target    string       `json:"target,omitempty"`
+	Clients   []netip.Addr `json:"clients,omitempty"`
+	Idle      bool         `json:"idle,omitempty"`
+	Replaced  bool         `json:"replaced,omitempty"`
+	Inherited bool         `json:"inherited,omitempty"`
 }
 
 func init() {
@@ -70,26 +66,29 @@ func (s *Stranded) indexWords() []string {
 	return []string{strandedKind}
 }
 
-// AllStranded returns the entries that list a share. The caller must not modify their lists.
-func AllStranded(t *directory.Metadata) []Stranded { return directory.Find[Stranded](t, strandedKind) }
-
-// ReconnectsTo reports whether the waiting clients would take the share d for theirs. An iSCSI session returns to its
+// WasTarget reports whether a dormant or withdrawn share of any volume has the target. An iSCSI session returns to its
 // target even if the serial differs.
-func (s StrandedShare) ReconnectsTo(d *ShareDefinition) bool {
-	return s.Serial == d.Serial || s.Target != "" && s.Target == d.Target
+func WasTarget(t *directory.Metadata, target string) bool {
+	lists := func(s Stranded) bool {
+		return slices.ContainsFunc(s.Shares, func(share StrandedShare) bool { return share.Target == target })
+	}
+	return target != "" && (slices.ContainsFunc(directory.Find[Stranded](t, strandedKind), lists) ||
+		slices.ContainsFunc(AllDormant(t), func(s client.Share) bool { return s.Target == target }))
 }
 
-// EditStranded returns the entry that results if edit is applied to a copy of a volume's list, or none if nothing changes.
-func EditStranded(t *directory.Metadata, id record.VolumeID, edit func([]StrandedShare) []StrandedShare) []directory.Entry {
-	was, _ := directory.Lookup[Stranded](t, strandedKey(id))
-	list := edit(slices.Clone(was.Shares))
-	if len(list)+len(was.Shares) == 0 || directory.CompareEncoded(list, was.Shares) == 0 {
+// AddStranded returns the entry that adds a share to its volume's list. It returns none for a zero share, and for the share
+// of a Kubernetes claim, because the CSI driver never uses a serial again.
+func AddStranded(t *directory.Metadata, id record.VolumeID, share *client.Share) []directory.Entry {
+	if share.Serial == "" || sharespec.IsForNodes(share) {
 		return nil
 	}
-	for len(list) > strandedMax {
-		i := max(0, slices.IndexFunc(list[:len(list)-1], func(s StrandedShare) bool { return s.Idle || s.Inherited })) // the newest always stays
+	was, _ := directory.Lookup[Stranded](t, strandedKey(id))
+	list := slices.DeleteFunc(slices.Clone(was.Shares), func(s StrandedShare) bool { return s.Serial == share.Serial && s.Target == share.Target })
+	if len(list) >= strandedMax {
+		i := max(0, slices.IndexFunc(list, func(s StrandedShare) bool { return s.Target == "" || sharespec.IsGeneratedTarget(s.Target) }))
 		list = slices.Delete(list, i, i+1)
 	}
+	list = append(list, StrandedShare{Serial: share.Serial, Target: share.Target, Replaced: true})
 	version := max(was.Version, ballotFloor(t, &Share{Volume: id})) + 1
 	return []directory.Entry{directory.EntryOf(Stranded{Volume: id, Version: version, Shares: list})}
 }

@@ -37,7 +37,7 @@ func plainShare() sharemeta.ShareDefinition {
 	return sharemeta.ShareDefinition{ShareSpec: spec, Serial: "0123456789abcdef0123456789abcdef"}
 }
 
-func TestRelease050ServesOnlyWhatItUnderstands(t *testing.T) {
+func TestShareThatRelease050HasStoredIsServedOnlyIfItIsWhole(t *testing.T) {
 	for name, change := range map[string]func(*sharemeta.ShareDefinition){
 		"plain":     func(*sharemeta.ShareDefinition) {},
 		"read-only": func(d *sharemeta.ShareDefinition) { d.Rules = []string{"10.0.0.17=ro"} },
@@ -53,22 +53,14 @@ func TestRelease050ServesOnlyWhatItUnderstands(t *testing.T) {
 		}
 		old := sentAs[share050](t, d)
 		back := sentAs[sharemeta.ShareDefinition](t, old)
-		serves := map[string]bool{
-			"an old server":                     old.Kind == client.ShareNFS,
-			"a new gateway of an old server":    sharespec.CheckUnsealed(sentAs[election.Definition](t, old).Kind) == nil,
-			"a new server with that one's copy": !back.Stopped && sharespec.Check(&back.ShareSpec) == nil,
-		}
-		if !d.Stopped { // a new server sends no stopped share
+		if !d.Stopped { // a server sends no stopped share
 			sent := election.Definition{Share: d.Of(new(directory.Volume)), SharedVolume: d.SharedVolume}
-			serves["an old gateway"] = sentAs[share050](t, sent).Kind == client.ShareNFS
 			if got := sentAs[election.Definition](t, sent); !reflect.DeepEqual(got, sent) {
 				t.Errorf("%s: a gateway reads %+v, want %+v", name, got, sent)
 			}
 		}
-		for who, got := range serves {
-			if got != (name == "plain") {
-				t.Errorf("%s: %s would serve the share: %t", name, who, got)
-			}
+		if serves := !back.Stopped && sharespec.Check(&back.ShareSpec) == nil; serves != (name == "plain") {
+			t.Errorf("%s: a server would serve the stored share: %t", name, serves)
 		}
 		if got := directory.Later(0, back, d); !reflect.DeepEqual(got, d) {
 			t.Errorf("%s: a merge with the old server's copy gives %+v", name, got)
@@ -76,7 +68,7 @@ func TestRelease050ServesOnlyWhatItUnderstands(t *testing.T) {
 	}
 }
 
-func TestDefaultLeaseOpensAShareToRelease050Again(t *testing.T) {
+func TestDefaultLeaseNeedsNoSeal(t *testing.T) {
 	d := plainShare()
 	d.LeaseSeconds = 90
 	if got := sentAs[share050](t, d).Kind; got != client.ShareNFS {

@@ -218,6 +218,9 @@ func Target(kind client.ShareKind, volume, serial string) string {
 	return ""
 }
 
+// IsGeneratedTarget reports whether a target's name has the form that Target gives it.
+func IsGeneratedTarget(name string) bool { return strings.Contains(name, "."+authority+":") }
+
 // FromArchive returns a share that was read from an archive, or nil if it is nil or invalid. An archive may be foreign,
 // and the operator is shown a command with the share's texts. FromArchive also returns nil for a share of nodes, because
 // the CSI driver creates that again by itself.

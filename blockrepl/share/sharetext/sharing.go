@@ -102,7 +102,7 @@ func createCommand(s *client.Share) client.Advice {
 	return finding.Run("share create", words...)
 }
 
-// WasDormant is the Reason in the report of a removal that has forgotten a dormant share. Servers of 0.5.0 send the same text.
+// WasDormant is the Reason in the report of a removal that has forgotten a dormant share. Commands compare the text.
 const WasDormant = "it was dormant"
 
 // Removed tells the operator how to bring back the share that a removal has reported.
@@ -110,7 +110,7 @@ func Removed(s *client.ShareStatus) client.Advice {
 	if s.Reason == WasDormant {
 		return finding.Advise("the share was dormant; %v", revive(&s.Share))
 	}
-	return finding.Advise("to create the same share again: %v", createCommand(&s.Share))
+	return finding.Advise("to create the same share again, unmount and log out on all its clients, and add --clients-stopped to: %v", createCommand(&s.Share))
 }
 
 // Dormant tells the operator how to serve a dormant share.
@@ -119,8 +119,8 @@ func Dormant(s *client.Share) client.Advice {
 }
 
 // revive advises the command that creates a dormant share. The volume may lack what the share's clients have seen last. So an
-// NFS share gets a new serial, by which a forgotten mount fails instead of continuing. A disk keeps its serial and target,
-// because scripts run the command and then log in to the old target. Nothing fences the other site, so the text says when that is safe.
+// NFS share gets a new serial, by which a forgotten mount fails instead of continuing. A disk keeps its serial and target.
+// The command lacks --clients-stopped, because only a person can know that.
 //
 // Scripts cut out everything from "share create" to the end of the line, so those words must appear only in the final command.
 func revive(s *client.Share) client.Advice {
@@ -131,5 +131,5 @@ func revive(s *client.Share) client.Advice {
 	}
 	const stopped = "all its clients have logged out or are powered off, and the other site's gateways are stopped"
 	return finding.Advise("the following command is safe only if %s (unreachable is not stopped), and those gateways stay stopped, also across a reboot, until their share is dormant or removed; "+
-		"otherwise leave out --serial and --target, and use another --address; type: %v", stopped, finding.Asserting(stopped, createCommand(s)))
+		"otherwise leave out --serial and --target, and use another --address; to keep them, add --clients-stopped to: %v", stopped, finding.Asserting(stopped, createCommand(s)))
 }

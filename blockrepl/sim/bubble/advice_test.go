@@ -101,9 +101,6 @@ func (t *trial) advised(status *client.ClusterStatus) (texts []string, byText ma
 		if v.Move != nil {
 			add(v.Move.Next, false)
 		}
-		if line := t.acceptsLoss(&v); line != "" {
-			texts, byText[v.Next] = append(texts, v.Next), []deed{{line: line}}
-		}
 	}
 	return texts, byText
 }
@@ -118,26 +115,6 @@ func (t *trial) knowing(advice string) string {
 		return advice
 	}
 	return regexp.MustCompile(`if `+t.lost.name+` is off for good|to continue without `+t.lost.name+`\b`).ReplaceAllString(advice, goneForGood)
-}
-
-var lossInAdvice = regexp.MustCompile(`to accept the loss: blockrepl ([^;]*[ @]([\w-]+))`)
-
-// acceptsLoss returns the advised command that gives up a snapshot, if a lack of space excuses its loss.
-func (t *trial) acceptsLoss(listed *client.ClusterVolume) string {
-	t.guard.Lock()
-	defer t.guard.Unlock()
-	found, v := lossInAdvice.FindStringSubmatch(listed.Next), t.ledgerOf(listed.UUID)
-	if found == nil || v == nil {
-		return ""
-	}
-	s := v.snapshots[found[2]]
-	if s == nil { // a rollback has taken it
-		s = &takenSnapshot{state: known(present)}
-	}
-	if !s.state.may(absent) && !exSnapshotForSpace.when(t.isExpendable(v, s)) {
-		return ""
-	}
-	return found[1]
 }
 
 // obey follows one advice that has stood for a while. In a calm it must not be refused.

@@ -25,7 +25,7 @@ func (t *trial) audit(status *client.ClusterStatus) string {
 			return fmt.Sprintf("%s lists %v, and %s lists %v", m.name, catalogue(other), status.Server, catalogue(status))
 		}
 	}
-	lists := map[string]client.BookmarkList{}
+	lists := map[string]client.VolumeSnapshots{}
 	for _, v := range status.ClusterVolumes {
 		list, err := t.snapshotsOf(&v)
 		if err != nil || !t.hasAllSnapshots(&v) {
@@ -100,16 +100,11 @@ func (t *trial) seeVolume(seen *findings, v *ledger, listed *client.ClusterVolum
 	}
 }
 
-func (t *trial) seeSnapshots(seen *findings, v *ledger, list client.BookmarkList) {
+func (t *trial) seeSnapshots(seen *findings, v *ledger, list client.VolumeSnapshots) {
 	for _, s := range v.sortedSnapshots() {
 		state := absent
-		if i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == s.name }); i >= 0 {
-			state = map[bool]string{true: held, false: present}[list.Bookmarks[i].Held]
-		}
-		if state == absent && t.isExpendable(v, s) {
-			exSnapshotForSpace.when(!s.state.may(absent))
-			s.state.change(absent)(unknown)
-			s.group = nil
+		if i := slices.IndexFunc(list.Snapshots, func(b client.Snapshot) bool { return b.Name == s.name }); i >= 0 {
+			state = map[bool]string{true: held, false: present}[list.Snapshots[i].Held]
 		}
 		seen.see("snapshot "+v.id()+"@"+s.name, s.state, state)
 		for _, other := range s.group {
@@ -120,12 +115,7 @@ func (t *trial) seeSnapshots(seen *findings, v *ledger, list client.BookmarkList
 	}
 }
 
-// isExpendable reports whether a snapshot may have gone for space on all the copies that had it.
-func (t *trial) isExpendable(v *ledger, s *takenSnapshot) bool {
-	return s.state.may(present) && len(t.squeezed) > 0 && (len(t.squeezed) >= v.copies || t.strange.Load())
-}
-
-func (t *trial) learnVolume(v *ledger, listed *client.ClusterVolume, list client.BookmarkList) {
+func (t *trial) learnVolume(v *ledger, listed *client.ClusterVolume, list client.VolumeSnapshots) {
 	roles := func(role string) int {
 		return count(listed.Roster, func(m client.MemberStatus) bool { return m.Role == role })
 	}

@@ -92,13 +92,13 @@ func (t *trial) pollAt(m *machine) (*client.ClusterStatus, bool) {
 	return &status, err == nil && status.Incomplete == ""
 }
 
-func (t *trial) snapshotsOf(v *client.ClusterVolume) (client.BookmarkList, error) {
+func (t *trial) snapshotsOf(v *client.ClusterVolume) (client.VolumeSnapshots, error) {
 	ctx, cancel := context.WithTimeout(t.ctx, commandTimeout)
 	defer cancel()
 	if !t.has(v.Master) {
-		return client.BookmarkList{}, errors.New("it has no master")
+		return client.VolumeSnapshots{}, errors.New("it has no master")
 	}
-	return t.host(v.Master).admin().ByID(v.UUID).Bookmarks(ctx, v.Name)
+	return t.host(v.Master).admin().ByID(v.UUID).Snapshots(ctx, v.Name)
 }
 
 func lists(status *client.ClusterStatus, m *machine) bool {
@@ -211,7 +211,7 @@ func (t *trial) unsettled(status *client.ClusterStatus) string {
 	for _, v := range status.ClusterVolumes {
 		switch m := v.Move; {
 		case exUnfinishedClone.when(isScratch(v.Name)):
-			t.typeLine(t.desk(), "volume remove "+v.Name+" --yes", patienceMax)
+			t.typeLine(t.desk(), "volume remove "+v.Name+" --yes --accept-loss", patienceMax)
 			return v.Name + " is left"
 		case m != nil && m.State == client.MoveBlocked && m.Reason != "" && t.isExcused(&v):
 		case v.State != client.StateHealthy || m != nil:

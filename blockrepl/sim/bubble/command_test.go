@@ -3,12 +3,9 @@ package bubble
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 var cutOffs = flag.Int("cutoffs", 2, "how often each command is typed at a server that is cut off")
@@ -29,10 +27,10 @@ type typed struct {
 // cutOffCommands each leave a trace in what observe returns.
 var cutOffCommands = []typed{
 	{"rollback", client.RollbackRequest{To: "m"}},
-	{"bookmark", client.BookmarkRequest{Name: "new"}},
-	{"bookmark", client.BookmarkRequest{Name: "m", Remove: true}},
-	{"bookmark", client.BookmarkRequest{Name: "m", Existing: true, Hold: true}},
-	{"resize", client.ResizeRequest{SizeBytes: 2 << 20, Force: true}},
+	{"bookmark", client.SnapshotRequest{Name: "new"}},
+	{"bookmark", client.SnapshotRequest{Name: "m", Remove: true}},
+	{"bookmark", client.SnapshotRequest{Name: "m", Existing: true, Hold: true}},
+	{"resize", client.ResizeRequest{SizeBytes: 2 << 20, IgnoreSpace: true, NoMajority: true}},
 	{"set", client.SetRequest{KeepBytes: 123 << 20}},
 	{"fence", client.FenceRequest{Client: "old", Token: 7}},
 }
@@ -50,7 +48,7 @@ func TestCommandAtACutOffServerDoesNothingLater(t *testing.T) {
 			w.awaitHealthy()
 			at, other := w.machines[r.IntN(4)/3], w.machines[2] // mostly the master
 			w.putSector(other, 1)()
-			w.order(other, "bookmark", client.BookmarkRequest{Name: "m"}, nil)
+			w.order(other, "bookmark", client.SnapshotRequest{Name: "m"}, nil)
 			w.putSector(other, 2)()
 			before := w.observe(other)
 
@@ -58,7 +56,7 @@ func TestCommandAtACutOffServerDoesNothingLater(t *testing.T) {
 			cutAfter := time.Duration(r.IntN(80)) * time.Millisecond
 			cut := time.AfterFunc(cutAfter, func() { w.cutOff(at) })
 			defer cut.Stop()
-			code := at.typeCommand(q.what, q.request, []time.Duration{peerTimeout / 2, 5 * peerTimeout, 2 * time.Minute}[r.IntN(3)])
+			code := at.typeCommand(record.VolumeID{}, q.what, q.request, []time.Duration{peerTimeout / 2, 5 * peerTimeout, 2 * time.Minute}[r.IntN(3)])
 			answers[code]++
 			time.Sleep(cutAfter + 10*peerTimeout)
 
@@ -88,14 +86,14 @@ func TestPassedCommandNeedsItsCaller(t *testing.T) {
 		w.awaitHealthy()
 		master, at, other := w.machines[0], w.machines[1], w.machines[2]
 		w.putSector(other, 1)()
-		w.order(other, "bookmark", client.BookmarkRequest{Name: "m"}, nil)
+		w.order(other, "bookmark", client.SnapshotRequest{Name: "m"}, nil)
 		w.putSector(other, 2)()
 		before, id := w.observe(other), at.process().srv.Volume(volumeName).UUID()
 
 		w.net.block(master.name, at.name, true)
 		cut := time.AfterFunc(peerTimeout/10, func() { w.cutOff(at) }) // the request arrives, its cancellation does not
 		defer cut.Stop()
-		at.typeCommand("rollback?uuid="+id.String(), client.RollbackRequest{To: "m", Force: true}, peerTimeout/5)
+		at.typeCommand(id, "rollback", client.RollbackRequest{To: "m", IgnoreSpace: true, Disconnect: true}, peerTimeout/5)
 		time.Sleep(20 * peerTimeout)
 		w.net.heal()
 		time.Sleep(5 * peerTimeout)
@@ -118,7 +116,7 @@ func TestSnapshotOutlastsAHandover(t *testing.T) {
 				defer close(moved)
 				w.order(w.machines[(i+1)%2], "promote", client.PromoteRequest{}, nil)
 			})
-			if err := w.machines[2].command("bookmark", client.BookmarkRequest{Name: fmt.Sprint("s", i)}, nil); err != nil {
+			if err := w.machines[2].command("bookmark", client.SnapshotRequest{Name: fmt.Sprint("s", i)}, nil); err != nil {
 				w.errorf("snapshot %d: %v", i, err)
 			}
 			<-moved
@@ -135,24 +133,24 @@ func TestCutOffServerCannotKnowASnapshot(t *testing.T) {
 		at, other := w.machines[w.rand('q').IntN(2)], w.machines[2]
 		w.cutOff(at)
 		time.Sleep(10 * peerTimeout)
-		w.order(other, "bookmark", client.BookmarkRequest{Name: "m"}, nil)
+		w.order(other, "bookmark", client.SnapshotRequest{Name: "m"}, nil)
 
 		for _, q := range []typed{
-			{"bookmark", client.BookmarkRequest{Name: "m", Remove: true}},
-			{"bookmark", client.BookmarkRequest{Name: "m", Existing: true, Hold: true, DryRun: true}},
+			{"bookmark", client.SnapshotRequest{Name: "m", Remove: true}},
+			{"bookmark", client.SnapshotRequest{Name: "m", Existing: true, Hold: true, DryRun: true}},
 			{"rollback", client.RollbackRequest{To: "m"}},
-			{"clone", client.CloneRequest{At: "m", To: "copy"}},
+			{"clones?wait", client.CloneRequest{At: "m", To: "copy"}},
 			{"diff?from=m", nil},
 			{"diff?from=-1s", nil},
 		} {
-			if e, ok := errors.AsType[commandError](at.command(q.what, q.request, nil)); !ok || e.Code != client.CodeRefused || strings.Contains(e.Text, "no snapshot") {
+			if e, ok := errors.AsType[*client.CommandError](at.command(q.what, q.request, nil)); !ok || e.Code != client.CodeRefused || strings.Contains(e.Text, "no snapshot") {
 				w.errorf("%s at %s: got %+v, want a refusal", q.what, at.name, e)
 			}
 		}
 		for _, m := range []*machine{at, other} {
 			_, _, err := m.process().srv.Volume(volumeName).PointInTime().FindMoment(context.Background(), "typo")
-			var list client.BookmarkList
-			if e := m.command("bookmarks", nil, &list); e != nil || list.Stale != (m == at) || errors.Is(err, client.ErrNoBookmark) == (m == at) {
+			var list client.VolumeSnapshots
+			if e := m.command("bookmarks", nil, &list); e != nil || list.Stale != (m == at) || errors.Is(err, client.ErrNoSnapshot) == (m == at) {
 				w.errorf("%s lists %+v, %v; it says of a missing snapshot: %v", m.name, list, e, err)
 			}
 		}
@@ -167,25 +165,26 @@ func (w *world) cutOff(at *machine) {
 	}
 }
 
-// typeCommand runs a command for at most patience, and returns the code of its error, or "done".
-func (m *machine) typeCommand(what string, request any, patience time.Duration) string {
-	body, _ := json.Marshal(request) // plain values only
-	p, rec := m.process(), httptest.NewRecorder()
+// typeCommand runs a command for at most patience, and returns the code of its error, or "done". id may be zero.
+func (m *machine) typeCommand(id record.VolumeID, what string, request any, patience time.Duration) string {
+	p, err := m.process(), errOff
 	var interrupted bool
 	p.use(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
-		p.door.ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+volumeName+"/"+what, bytes.NewReader(body)))
+		err = p.send(ctx, volumeName, id, what, request, nil)
 		interrupted = ctx.Err() != nil
 	})
-	m.w.tracef("%s: %s %s: %s", m.name, what, body, rec.Body)
-	e := client.CommandError{Code: "done"}
-	if interrupted {
-		e.Code = client.CodeTimeout // the operator gets no answer
-	} else if err := json.Unmarshal(rec.Body.Bytes(), &e); err != nil {
+	m.w.tracef("%s: %s %+v: %v", m.name, what, request, err)
+	switch e, answered := errors.AsType[*client.CommandError](err); {
+	case interrupted:
+		return client.CodeTimeout // the operator gets no answer
+	case answered:
+		return e.Code
+	case err != nil:
 		m.w.errorf("answer to %s: %v", what, err)
 	}
-	return e.Code
+	return "done"
 }
 
 // putSector fills the first sector through m. The client stays attached until leave is called.

@@ -224,10 +224,10 @@ func TestServerThatIsCutOffDeniesNothing(t *testing.T) {
 			request          any
 			want             string
 		}{
-			{"c", "known", "bookmark", client.BookmarkRequest{Name: "b"}, "none of the servers of volume known answers"},
-			{"c", "new", "bookmark", client.BookmarkRequest{Name: "b"}, "cannot know whether there is a volume new"},
+			{"c", "known", "bookmark", client.SnapshotRequest{Name: "b"}, "none of the servers of volume known answers"},
+			{"c", "new", "bookmark", client.SnapshotRequest{Name: "b"}, "cannot know whether there is a volume new"},
 			{"c", "removed", "restore", client.RestoreRequest{}, "cannot know whether there is a removed volume"},
-			{"a", "typo", "bookmark", client.BookmarkRequest{Name: "b"}, "has no volume"},
+			{"a", "typo", "bookmark", client.SnapshotRequest{Name: "b"}, "has no volume"},
 		} {
 			if err := f.typed(c.at, c.volume, record.VolumeID{}, c.what, c.request, new(any)); err == nil || !strings.Contains(err.Error(), c.want) {
 				f.errorf("%s %s at %s: got %v, want %q", c.what, c.volume, c.at, err, c.want)

@@ -32,8 +32,6 @@ type drives struct {
 	names []string
 	moved atomic.Pointer[[]string] // the further ones that have come from another machine
 	fast  bool                     // logDrive has the logs of slowDrive
-	// heldBack makes the data directory behave like one of release 0.5.0, which keeps all logs until `disk upgrade`.
-	heldBack atomic.Bool
 
 	// power is held by each call to a drive, so that a cut takes all drives and the data directory at one instant.
 	// A machine must therefore not die while one of its drives hangs.
@@ -124,25 +122,6 @@ func (h poweredHost) JournalOptions(o journal.Options) journal.Options {
 		return h.change(dir, func() error { return err })
 	})
 	return o
-}
-
-// showsOldImage reports whether the caller is to see an image of release 0.5.0, which no fleet can make.
-func (h poweredHost) showsOldImage() bool {
-	return h.p.m.drives.heldBack.Load() && calledFrom(nameOf((*disks.Set).HoldsImageFiles))
-}
-
-func (h poweredHost) List(dir string) ([]string, error) {
-	if h.showsOldImage() {
-		return []string{"old.img"}, nil
-	}
-	return h.Host.List(dir)
-}
-
-func (h poweredHost) Readlink(name string) (string, error) {
-	if h.showsOldImage() {
-		return path.Join(disks.StoreDir(mountOf("d0"), "0123456789ab"), "old.img"), nil
-	}
-	return h.Host.Readlink(name)
 }
 
 func (h poweredHost) MkdirAll(dir string) error {

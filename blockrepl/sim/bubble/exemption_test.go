@@ -7,12 +7,11 @@ import (
 )
 
 // The exemptions: the cases in which an oracle accepts what it otherwise calls a failure. A fault of the product gets
-// a fix, and no row here.
+// a fix, and no row here. No row excuses the loss of a named snapshot while a disk that has it works.
 var (
 	// Reads and stored data.
 	exDoomedBlock        = exempt("doomed-block", "a read fails at a block that no copy has intact")
 	exRotDuringFault     = exempt("rot-during-fault", "a read fails at a rotten block, because the good copy has failed, was cut off or has left the in-sync set")
-	exSnapshotForSpace   = exempt("snapshot-for-space", "a snapshot that is not held is gone, because its servers have lacked space")
 	exUnsureSnapshot     = exempt("unsure-snapshot", "a snapshot has later content, because its command timed out and took effect afterwards")
 	exMomentAfterFaults  = exempt("moment-after-faults", "a past time is not opened, because several faults, or a lack of space, may have cost its records")
 	exMomentRefused      = exempt("moment-refused", "a past time cannot be opened after a fault or a command, such as a wrong clock")
@@ -58,7 +57,6 @@ var (
 	exCarelessLoss    = exempt("careless-loss", "writes may be lost from a careless operator's --accept-loss until all servers are healthy")
 	exUndecidedSector = exempt("undecided-sector", "the checker gives up on the history of a sector; cover_test.go bounds how often")
 	exOldSize         = exempt("old-size", "a server without a master offers the size from before the volume grew")
-	exLostSnapshot    = exempt("lost-snapshot", "a copy reports that it has lost a snapshot, because a fault has struck an image or taken stored data")
 	exRottenJournal   = exempt("rotten-journal", "a journal is not replayed, because a fault has damaged a record that nothing has read since")
 	exUnknownChanges  = exempt("unknown-changes", "the record of changes refuses to answer, which only costs a full comparison")
 )

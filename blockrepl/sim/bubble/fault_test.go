@@ -149,7 +149,6 @@ func (s *schedule) fault(name string) {
 		}
 		s.later.Go(func() { s.strand(m, wait) })
 	case "full":
-		m.wasFull.Store(true)
 		wait := time.Duration(r.ExpFloat64() * float64(3*time.Second))
 		p.disk.leave(journalReserve * 3 / 4)
 		s.later.Go(func() {

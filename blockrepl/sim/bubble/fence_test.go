@@ -31,7 +31,7 @@ func withFixedNames(t *testing.T, body func(fixedNames)) {
 	r := &relayRace{trial: &trial{servers: 3, doors: 1}, rng: generator(seed, "fixed names")}
 	inFleetOf(t, seed, r.servers+r.doors, 1, func(m *machine) { r.equip(m, dir) }, func(f *fleet) {
 		r.fleet = f
-		f.must("/v1/volumes/vol/create", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}})
+		f.mustOn("vol", "create", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}})
 		for i, m := range r.machines {
 			r.look(m)
 			m.wall.Store(int64(i) * int64(200*time.Millisecond))

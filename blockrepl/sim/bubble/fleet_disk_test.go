@@ -229,7 +229,7 @@ func TestBalanceLevelsDisksAndRepairsTags(t *testing.T) {
 		for _, m := range f.machines {
 			f.drainDisk(m, "d0", false)
 		}
-		f.must("/v1/volumes/v3/set", client.SetRequest{Tags: &[]string{"ssd"}})
+		f.mustOn("v3", "set", client.SetRequest{Tags: &[]string{"ssd"}})
 		f.settle()
 		for _, want := range []int{6, 0} {
 			var plan client.MoveReport

@@ -1,18 +1,18 @@
 package bubble
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
 // One test for each obstacle that healing must get around or name. The oracle watches the deadline.
@@ -30,7 +30,7 @@ func inJudgedFleet(t *testing.T, n int, q client.CreateRequest, body func(f *fle
 // inFleetOfTwoSSDs is inJudgedFleet for copies on a and c that need the tag ssd, and a witness on b, which has it.
 func inFleetOfTwoSSDs(t *testing.T, n int, body func(f *fleet)) {
 	inJudgedFleet(t, n, client.CreateRequest{Servers: []string{"a", "c"}, Witnesses: []string{"b"}}, func(f *fleet) {
-		f.must("/v1/volumes/v/set", client.SetRequest{Tags: &[]string{"ssd"}})
+		f.mustOn("v", "set", client.SetRequest{Tags: &[]string{"ssd"}})
 		f.all()[0].ssd.Store(true)
 		body(f)
 	})
@@ -208,7 +208,7 @@ func TestFormerCopyIsReusedOrNamed(t *testing.T) {
 		f.drain(c, true)
 		f.settle(c)
 		f.limitImages(c)
-		f.must("/v1/volumes/v/set", client.SetRequest{HealAfterSeconds: new(int64)})
+		f.mustOn("v", "set", client.SetRequest{HealAfterSeconds: new(int64)})
 		f.judged.Store(false)
 		f.drain(c, false)
 		f.host("b").crash(100)
@@ -217,7 +217,7 @@ func TestFormerCopyIsReusedOrNamed(t *testing.T) {
 		if status := f.lead("w"); !strings.HasSuffix(f.moveAt(&status).Next, "volume remove "+former.Aside("v")) {
 			f.errorf("the advice is %q", f.moveAt(&status).Next)
 		}
-		f.must("/v1/volumes/v/set", client.SetRequest{HealAfterSeconds: new(int64(1))})
+		f.mustOn("v", "set", client.SetRequest{HealAfterSeconds: new(int64(1))})
 		f.judged.Store(true)
 		f.awaitVerdict()
 		f.wantCopies("v", "a c d")
@@ -231,7 +231,7 @@ func TestClusterWithoutASpareSaysSo(t *testing.T) {
 	inJudgedFleet(t, 3, on("a b c"), func(f *fleet) {
 		f.host("c").crash(100)
 		time.Sleep(fleetHealAfter / 2)
-		if status := f.lead("v"); f.moveAt(&status) != (client.CopyMove{}) {
+		if status := f.lead("v"); !reflect.DeepEqual(f.moveAt(&status), client.CopyMove{}) {
 			f.errorf("the status promises %+v", f.moveAt(&status))
 		}
 		f.awaitBlocked("v", "no other server")

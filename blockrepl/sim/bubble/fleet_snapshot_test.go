@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // A fleet keeps a model of its snapshots. A volume's only writer takes them between two writes, so it knows their
@@ -39,8 +40,8 @@ func (c *fleetClient) changeSnapshots(ctx context.Context, p *process) {
 		return
 	}
 	q := m.choose(c.rng, c.content[:])
-	var r client.BookmarkReport
-	if err := p.post(ctx, "/v1/volumes/"+c.name+"/bookmark", q, &r); err != nil || p.dead() {
+	var r client.SnapshotReport
+	if err := p.send(ctx, c.name, record.VolumeID{}, "bookmark", q, &r); err != nil || p.dead() {
 		return
 	}
 	m.mu.Lock()
@@ -49,7 +50,7 @@ func (c *fleetClient) changeSnapshots(ctx context.Context, p *process) {
 }
 
 // choose returns the next command, whose outcome is unknown from then on.
-func (m *fleetSnapshots) choose(rng *rand.Rand, content []byte) client.BookmarkRequest {
+func (m *fleetSnapshots) choose(rng *rand.Rand, content []byte) client.SnapshotRequest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.content == nil {
@@ -59,11 +60,11 @@ func (m *fleetSnapshots) choose(rng *rand.Rand, content []byte) client.BookmarkR
 	if rng.IntN(12) < len(taken)-3 {
 		name := taken[rng.IntN(len(taken))]
 		delete(m.sure, name)
-		return client.BookmarkRequest{Name: name, Remove: true}
+		return client.SnapshotRequest{Name: name, Remove: true}
 	}
 	name := fmt.Sprint("m", len(m.content))
 	m.content[name] = bytes.Clone(content)
-	return client.BookmarkRequest{Name: name}
+	return client.SnapshotRequest{Name: name}
 }
 
 // takeSnapshots makes the client of v take some, and then stop.
@@ -111,7 +112,7 @@ func (m *fleetSnapshots) compare(ctx context.Context, f *fleet, v *volume.Volume
 	content, sure := maps.Clone(m.content), maps.Clone(m.sure)
 	m.mu.Unlock()
 	list := v.PointInTime().OwnSnapshots()
-	for _, b := range slices.Concat(list.Bookmarks, list.Missing) {
+	for _, b := range slices.Concat(list.Snapshots, list.Missing) {
 		if taken, known := sure[b.Name]; known && !taken {
 			return "removed snapshot " + b.Name + " is listed"
 		}
@@ -167,7 +168,7 @@ func TestSnapshotsOutliveAllServersOfTheirVolume(t *testing.T) {
 			f.host(name).crash(50)
 			f.settle(f.host(name))
 		}
-		if lost := f.eventsOf(client.EventBookmarkLost); len(lost) > 0 {
+		if lost := f.eventsOf(client.EventSnapshotLost); len(lost) > 0 {
 			f.errorf("%+v", lost)
 		}
 	})
@@ -195,7 +196,7 @@ func TestReplacedServerHandsOverItsSnapshotsBeforeItSetsItsCopyAside(t *testing.
 		for _, m := range f.machines[:3] {
 			m.crash(100)
 			time.Sleep(3 * peerTimeout)
-			f.must("/v1/heal", client.HealRequest{}) // so many deaths look like an outage
+			f.must("/v1/heals", client.HealRequest{}) // so many deaths look like an outage
 			f.settle(m)
 		}
 		f.until(peerTimeout, func() string {
@@ -204,7 +205,7 @@ func TestReplacedServerHandsOverItsSnapshotsBeforeItSetsItsCopyAside(t *testing.
 			}
 			return ""
 		})
-		if lost := f.eventsOf(client.EventBookmarkLost); len(lost) > 0 {
+		if lost := f.eventsOf(client.EventSnapshotLost); len(lost) > 0 {
 			f.errorf("snapshots count as lost, although their holder is only off: %v", lost)
 		}
 		f.restart(f.host("c"))

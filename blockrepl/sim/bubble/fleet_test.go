@@ -23,6 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 const (
@@ -156,13 +157,31 @@ func (f *fleet) must(path string, request any) {
 	}
 }
 
+// tryOn is like try, for a command about a volume.
+func (f *fleet) tryOn(volume, what string, request, report any) (err error) {
+	for _, m := range f.machines {
+		p := m.process()
+		if p.use(func(ctx context.Context) { err = p.send(ctx, volume, record.VolumeID{}, what, request, report) }) {
+			f.tracef("%s: %s %s %+v: %v", m.name, what, volume, request, err)
+			return err
+		}
+	}
+	return errOff
+}
+
+func (f *fleet) mustOn(volume, what string, request any) {
+	if err := f.tryOn(volume, what, request, nil); err != nil {
+		f.fatalf("%s %s: %v", what, volume, err)
+	}
+}
+
 // create creates a volume and starts its client.
 func (f *fleet) create(name string, q client.CreateRequest) {
 	if q.SizeBytes = fleetSectors * sector; q.HealAfterSeconds == nil {
 		q.HealAfterSeconds = new(int64(fleetHealAfter.Seconds()))
 	}
 	var r client.CreateReport
-	if err := f.try("/v1/volumes/"+name+"/create", q, &r); err != nil {
+	if err := f.tryOn(name, "create", q, &r); err != nil {
 		f.fatalf("create %s: %v", name, err)
 	}
 	v := &fleetVolume{name: name, copies: len(r.Servers), witnesses: len(r.Witnesses)}

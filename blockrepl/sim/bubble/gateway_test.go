@@ -42,9 +42,8 @@ type gateways struct {
 	mu       sync.Mutex // guards the fields below, and the mutable ones of the types in this file
 	served   map[string]*servedShare
 	count    uint64
-	stranger bool       // a foreign host answers at every share's address
-	asleep   bool       // the client of every share has lost its connection
-	caller   netip.Addr // a forgotten session that tries to reach every share
+	stranger bool // a foreign host answers at every share's address
+	asleep   bool // the client of every share has lost its connection
 }
 
 // servedShare is what the clients of a share know.
@@ -475,13 +474,4 @@ func (g *gateways) holder() (h *shareHost) {
 		}
 	})
 	return h
-}
-
-func (l *gatewayLife) Listen(ctx context.Context, _ gateway.Share, d time.Duration) (caller netip.Addr, _ error) {
-	select {
-	case <-time.After(d):
-		l.with(func() { caller = l.caller })
-	case <-ctx.Done():
-	}
-	return caller, ctx.Err()
 }

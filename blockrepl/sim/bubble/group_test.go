@@ -39,7 +39,7 @@ func inChain(t *testing.T, seed uint64, body func(c *chain)) {
 		c := &chain{fleet: f}
 		for i, name := range groupVolumes {
 			servers := []string{"a", "b", "c", "a", "b"}[i : i+3]
-			f.must("/v1/volumes/"+name+"/create", client.CreateRequest{SizeBytes: fleetSectors * sector, Servers: servers})
+			f.mustOn(name, "create", client.CreateRequest{SizeBytes: fleetSectors * sector, Servers: servers})
 		}
 		for _, m := range f.machines {
 			c.tap(m)
@@ -139,7 +139,7 @@ func (c *chain) awaitWrites() {
 }
 
 // command sends a request for all volumes to a server.
-func (c *chain) command(at string, q client.GroupBookmarkRequest) (r client.GroupBookmarkReport, err error) {
+func (c *chain) command(at string, q client.GroupSnapshotRequest) (r client.GroupSnapshotReport, err error) {
 	if q.Volumes == nil {
 		q.Volumes = groupVolumes
 	}
@@ -155,7 +155,7 @@ func (c *chain) command(at string, q client.GroupBookmarkRequest) (r client.Grou
 }
 
 func (c *chain) take(at, name string) error {
-	_, err := c.command(at, client.GroupBookmarkRequest{Name: name})
+	_, err := c.command(at, client.GroupSnapshotRequest{Name: name})
 	return err
 }
 
@@ -225,7 +225,7 @@ func TestGroupSnapshotIsOneInstant(t *testing.T) {
 func TestGroupSnapshotIsRetriedAfterAMasterChanged(t *testing.T) {
 	inChain(t, seedOf(), func(c *chain) {
 		c.once("b", "take", func() bool {
-			c.must("/v1/servers/c/volumes/v1/promote", client.PromoteRequest{})
+			c.mustType("c", "v1", "promote", client.PromoteRequest{})
 			time.Sleep(200 * time.Millisecond)
 			return true
 		})
@@ -282,22 +282,22 @@ func TestHungCoordinatorBlocksWritesForASecond(t *testing.T) {
 func TestGroupSnapshotIsRefusedAsAWhole(t *testing.T) {
 	inChain(t, seedOf(), func(c *chain) {
 		try := func(name string, volumes ...string) error {
-			_, err := c.command("d", client.GroupBookmarkRequest{Name: name, Volumes: volumes})
+			_, err := c.command("d", client.GroupSnapshotRequest{Name: name, Volumes: volumes})
 			return err
 		}
 		c.wantRefusal(try("x", "v0", "v1", "v0"), client.CodeBadRequest, "v0 is named twice")
 		c.wantRefusal(try("7", "v0", "v1"), client.CodeBadRequest, "begins with a letter")
 		c.wantRefusal(try("x", "v0", "v9"), client.CodeNotFound, `volume "v9"`)
-		if r, err := c.command("d", client.GroupBookmarkRequest{Name: "x", DryRun: true}); err != nil || len(r.Bookmarks) != 3 || len(r.Bookmarks[2].Bookmark.Servers) != 3 {
+		if r, err := c.command("d", client.GroupSnapshotRequest{Name: "x", DryRun: true}); err != nil || len(r.Snapshots) != 3 || len(r.Snapshots[2].Snapshot.Servers) != 3 {
 			c.errorf("dry run: %+v, %v", r, err)
 		}
 		c.wantGroup("x", 0)
 
-		c.must("/v1/volumes/v2/bookmark", client.BookmarkRequest{Name: "x"})
+		c.mustOn("v2", "bookmark", client.SnapshotRequest{Name: "x"})
 		c.wantRefusal(try("x"), client.CodeRefused, "blockrepl snapshot remove v2@x")
 		c.wantGroup("x", 1)
-		remove := client.GroupBookmarkRequest{Name: "x", Remove: true}
-		if r, err := c.command("d", remove); err != nil || len(r.Bookmarks) != 1 || r.Bookmarks[0].Volume != "v2" {
+		remove := client.GroupSnapshotRequest{Name: "x", Remove: true}
+		if r, err := c.command("d", remove); err != nil || len(r.Snapshots) != 1 || r.Snapshots[0].Volume != "v2" {
 			c.errorf("remove: %+v, %v", r, err)
 		}
 		_, err := c.command("d", remove)

@@ -11,8 +11,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
@@ -35,6 +38,7 @@ func init() {
 		"doom":     {fault: (*trial).doom, needs: inMemory},
 		"rot-file": {fault: owning((*trial).rotFile), variants: []string{"journal", "sums"}, needs: inMemory},
 		"empty":    {fault: owning((*trial).empty), needs: inMemory},
+		"in-turn":  {wait: (*trial).emptyInTurn, needs: inMemory},
 		"lose":     {fault: owning((*trial).lose)},
 		"new-disk": {fault: owning((*trial).replaceDrive), variants: []string{"blank", "older", "older", "no-store"}, needs: hasDrives},
 	})
@@ -100,7 +104,7 @@ func (t *trial) mayHarm(m *machine, volumes []*ledger) bool {
 	spared := map[*ledger]*machine{}
 	for _, listed := range status.ClusterVolumes {
 		v := locked(t, func() *ledger { return t.ledgerOf(listed.UUID) })
-		if v == nil || listed.State != client.StateHealthy || listed.Move != nil || !t.hasAllSnapshots(&listed) {
+		if v == nil || listed.State != client.StateHealthy || listed.Move != nil {
 			return false
 		}
 		if !slices.Contains(volumes, v) {
@@ -124,10 +128,10 @@ func (t *trial) mayHarm(m *machine, volumes []*ledger) bool {
 	return true
 }
 
-// hasAllSnapshots reports whether every copy has every snapshot. A volume is healthy while some are on their way.
+// hasAllSnapshots reports whether every copy has every snapshot.
 func (t *trial) hasAllSnapshots(v *client.ClusterVolume) bool {
 	list, err := t.snapshotsOf(v)
-	return err == nil && len(list.Missing)+len(list.Damaged) == 0 && !slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool {
+	return err == nil && len(list.Missing)+len(list.Damaged) == 0 && !slices.ContainsFunc(list.Snapshots, func(b client.Snapshot) bool {
 		return !b.Automatic && len(b.Servers) < len(v.InSync)
 	})
 }
@@ -339,6 +343,41 @@ func (t *trial) empty(s *scene) func() {
 	t.wipe(s.m)
 	t.forgetDrains(s.m)
 	return func() { t.revive(s.m) }
+}
+
+// slowPages is how long no page of a snapshot arrives after emptyInTurn has emptied a server.
+const slowPages = 20 * time.Second
+
+// emptyInTurn replaces every server by a machine without data, each as soon as `status` calls the volumes healthy. The
+// snapshots arrive long after the images.
+func (t *trial) emptyInTurn(s *scene) {
+	t.vigil()
+	for _, s.m = range t.holders() {
+		t.insist(t.unsettled)
+		t.wiped = false
+		t.with(func() {
+			for _, v := range t.ledgers {
+				v.spared = nil
+			}
+		})
+		for _, m := range t.awake() {
+			delayPages(m, time.Now().Add(slowPages))
+		}
+		t.strike(kinds["empty"], &scene{action: action{do: "empty", lasts: peerTimeout}, m: s.m, v: s.v, rng: s.rng})
+		t.endFaults()
+	}
+	t.quiet = false
+	t.since += t.servers
+}
+
+// delayPages holds back the pages of snapshots that m sends.
+func delayPages(m *machine, until time.Time) {
+	m.process().srv.Intercept(func(ctx context.Context, c relay.Call, serve func() error) error {
+		if c.Path == transfer.PageRoute.Path && !clock.Sleep(ctx, time.Until(until)) {
+			return ctx.Err()
+		}
+		return serve()
+	})
 }
 
 // forgetDrains allows a server that has lost its disks to forget that it was drained.

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
 	"github.com/blockrepl/blockrepl/blockrepl/store/stores"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -22,9 +23,11 @@ import (
 const (
 	// inMove is the manner of a fault that starts a move between the stores of its server, and strikes at one of its calls.
 	inMove = "in-move"
-	// moveCalls is about how many calls of a move change a drive.
-	moveCalls = 100
-	// spillBytes make a named snapshot worth reclaiming. They lie behind the part of a volume that its client verifies.
+	// inLogMove is like inMove, for a log that lies in the data directory, as after release 0.5.0, and moves unasked.
+	inLogMove = "in-log-move"
+	// moveCalls is about how many calls of a move change a drive, and logMoveCalls how many of those move the log.
+	moveCalls, logMoveCalls = 100, 45
+	// spillBytes make a named snapshot large. They lie behind the part of a volume that its client verifies.
 	spillOff, spillBytes = 1 << 19, journalReserve / 8
 )
 
@@ -36,7 +39,7 @@ func init() {
 
 // arrangeLogs puts the logs of some clusters elsewhere than beside their images.
 func (d *dealer) arrangeLogs() {
-	d.heldBack, d.fast = d.drives > 0 && d.seed%3 == 2, d.drives > 0 && d.seed%4 == 3
+	d.fast = d.drives > 0 && d.seed%4 == 3
 }
 
 func clusterWithStores(d *dealer) {
@@ -51,6 +54,9 @@ func troubledMove(d *dealer) {
 	a := action{do: d.oneOf("crash", "drive", "drive", "new-disk", "move-disks", "reinstall"), how: inMove, at: d.oneOf("master", "slave"), lasts: d.about(6 * time.Second)}
 	if a.do == "drive" {
 		a.with = d.oneOf("fail", "fail", "hang", "hang-all", "fill")
+	}
+	if d.seed%3 == 2 {
+		a.how = inLogMove
 	}
 	d.add(a)
 	d.add(action{do: "calm", after: a.lasts})
@@ -93,35 +99,59 @@ func (t *trial) drivesOf(m *machine, v *ledger) []string {
 	return nil
 }
 
-// duringMove calls strike once, which must not wait. In the manner inMove, it first starts a move on the scene's server, and
+// duringMove calls strike once, which must not wait. In the manners of a move, it first starts one on the scene's server, and
 // strikes at one of that move's calls, or after it. Before the move it calls begins with the disk that is drained, or "".
 func (t *trial) duringMove(s *scene, begins func(drained string), strike func()) {
 	strike = sync.OnceFunc(strike)
 	defer strike()
-	d, p := s.m.drives, s.m.process()
-	if s.how != inMove || d == nil {
+	d := s.m.drives
+	if !s.strikesMove() || d == nil {
 		return
 	}
 	t.awaitOrders()
-	upgrades, at := p.srv.Storage().HeldBack(), 1+s.rng.Int64N(moveCalls)
+	at := 1 + s.rng.Int64N(moveCalls)
+	if s.how == inLogMove {
+		at = 1 + at%logMoveCalls
+	}
+	// A journal calls its drive from goroutines of its own, so only the server's log shows that a log's move has begun.
+	const logMoves = "moving a copy's log"
+	earlier := t.logged(s.m.name, logMoves)
 	var seen atomic.Int64
 	d.onChange.Store(new(func(*process) {
-		moves := seen.Load() > 0 || calledFrom(diskMover) || upgrades && !p.srv.Storage().HeldBack()
+		moves := seen.Load() > 0 || calledFrom(diskMover) || t.logged(s.m.name, logMoves) > earlier
 		if moves && seen.Add(1) == at {
 			t.tracef("the fault strikes at call %d of the move", at)
 			strike()
 		}
 	}))
 	defer d.onChange.Store(nil)
-	o := &order{line: "disk upgrade " + s.m.name + " --no-wait"}
-	drained := ""
-	if !upgrades {
-		drained = d.names[s.rng.IntN(len(d.names))]
-		o = t.drains("disk", s.m.name+"/"+drained)
+	if s.how == inLogMove {
+		t.keepLogInDataDir(s)
+		begins("")
+		t.eventually(3*peerTimeout, func() bool { return seen.Load() >= at })
+		return
 	}
+	drained := d.names[s.rng.IntN(len(d.names))]
+	o := t.drains("disk", s.m.name+"/"+drained)
 	begins(drained)
-	t.attempt(&scene{action: action{do: map[bool]string{true: "disk-upgrade", false: "disk-drain"}[upgrades]}, m: s.m}, o, 2*peerTimeout)
+	t.attempt(&scene{action: action{do: "disk-drain"}, m: s.m}, o, 2*peerTimeout)
 	t.eventually(peerTimeout, func() bool { return seen.Load() >= at })
+}
+
+func (a action) strikesMove() bool { return a.how == inMove || a.how == inLogMove }
+
+// keepLogInDataDir gives the scene's copy the layout of release 0.5.0, unless an earlier fault prevents that.
+func (t *trial) keepLogInDataDir(s *scene) {
+	if t.storeOf(s.m, s.v) == nil {
+		return
+	}
+	p := s.m.process()
+	p.use(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+		defer cancel()
+		err := p.srv.Storage().MoveLog(ctx, s.v.volumeID(), disks.Data, relocate.Progress{Written: new(atomic.Int64)})
+		t.tracef("a log on %s is put into the data directory: %v", s.m.name, err)
+	})
 }
 
 // cutPower switches the scene's server off.
@@ -161,11 +191,11 @@ func (t *trial) deleteStore(s *scene, disk string) {
 	}
 }
 
-// reclaimMax is how long a store may take to give up a named snapshot.
+// reclaimMax is longer than a store takes to free its space.
 const reclaimMax = 20 * time.Second
 
-// checkReclaiming takes the free space of the drive with a volume's snapshots. That store must give up a large snapshot, and
-// the server's other stores none.
+// checkReclaiming takes the free space of the drive with a volume's snapshots. No store of the server may give up a named
+// snapshot.
 func (t *trial) checkReclaiming(s *scene) {
 	st := t.storeOf(s.m, s.v)
 	if !t.quiet || st == nil || st.IsData() {
@@ -191,28 +221,20 @@ func (t *trial) checkReclaiming(s *scene) {
 	t.breakDrive(s.m, drive, s.with)
 	defer drive.Repair()
 	t.tracef("%s/%s lacks space, and has the large snapshots %v", s.m.name, st.Disk, before[s.v])
-	hasFewer := func(v *ledger) bool { return len(large(v)) < len(before[v]) }
-	if len(before[s.v]) > 0 && !locked(t, s.v.hasHold) && !t.eventually(reclaimMax, func() bool { return hasFewer(s.v) }) {
-		t.errorf("%s/%s lacks space, and keeps the snapshots %v", s.m.name, st.Disk, before[s.v])
-	}
+	time.Sleep(reclaimMax)
 	for _, v := range t.living() {
-		if v != s.v && hasFewer(v) {
-			t.errorf("%s has lost one of the snapshots %v on %s, because another disk lacks space", locked(t, v.id), before[v], s.m.name)
+		if len(before[v]) > 0 && len(large(v)) < len(before[v]) && (v != s.v || t.storeOf(s.m, v) == st) {
+			t.errorf("%s has lost one of the snapshots %v on %s, because a disk lacks space", locked(t, v.id), before[v], s.m.name)
 		}
 	}
-}
-
-// hasHold reports whether a snapshot is held. That one also needs the old contents of the later snapshots.
-func (v *ledger) hasHold() bool {
-	return slices.ContainsFunc(v.sortedSnapshots(), func(s *takenSnapshot) bool { return s.state.may(held) })
 }
 
 // largeSnapshots returns the named snapshots of a volume that m has, and that a spill has enlarged.
 func (t *trial) largeSnapshots(m *machine, v *ledger) (names []string, _ error) {
 	ctx, cancel := context.WithTimeout(t.ctx, commandTimeout)
 	defer cancel()
-	list, err := m.admin().ByID(v.uuid).Bookmarks(ctx, locked(t, func() string { return v.name.now[0] }))
-	for _, b := range list.Bookmarks {
+	list, err := m.admin().ByID(v.uuid).Snapshots(ctx, locked(t, func() string { return v.name.now[0] }))
+	for _, b := range list.Snapshots {
 		if !b.Automatic && b.UsedBytes >= spillBytes && slices.Contains(b.Servers, m.name) {
 			names = append(names, b.Name)
 		}
@@ -220,17 +242,12 @@ func (t *trial) largeSnapshots(m *machine, v *ledger) (names []string, _ error) 
 	return names, err
 }
 
-// auditLogs objects unless the log of each copy lies beside its image, or in a data directory that is held back. Only a
-// found image may keep it from there. The operator discards a reported log that is in the way.
+// auditLogs objects unless the log of each copy lies beside its image. Only a found image may keep it from there.
+// The operator discards a reported log that is in the way.
 func (t *trial) auditLogs(*client.ClusterStatus) string {
 	for _, m := range t.awake() {
-		storage := m.process().srv.Storage()
 		for _, v := range t.living() {
-			switch on := t.drivesOf(m, v); {
-			case on == nil:
-			case storage.HeldBack() && on[1] != disks.Data:
-				t.errorf("%s has put the log of %s on %s before `disk upgrade`", m.name, locked(t, v.id), on[1])
-			case !storage.HeldBack() && on[0] != on[1] && !exLogOfFoundImage.when(m.hasFound(v, on[0])):
+			if on := t.drivesOf(m, v); on != nil && on[0] != on[1] && !exLogOfFoundImage.when(m.hasFound(v, on[0])) {
 				t.discardLog(m, v, on[0])
 				return fmt.Sprintf("%s has the image of %s on %s, and its log on %s", m.name, locked(t, v.id), on[0], on[1])
 			}

@@ -8,12 +8,11 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
@@ -49,7 +48,6 @@ type machine struct {
 	read    []byte       // the last full read of a client there
 	rotten  []record.Seq // of which a bit was flipped; only the schedule looks at it
 	damaged atomic.Bool  // its disk lost fsynced data; until it is healthy again
-	wasFull atomic.Bool  // its disk has been full
 	old     *vfs.MemFS   // a copy of its data directory
 	shunned atomic.Bool  // its image is rotten: no client goes there until it is repaired
 }
@@ -167,7 +165,8 @@ func (m *machine) options(p *process) server.Options {
 	var reportOnce sync.Once                                                // a broken invariant stays broken for many events
 	begin, offset := time.Now(), replica.Time(rng.Int64N(int64(time.Hour))) // the boot-time clock
 	o := server.Options{
-		Cluster: "lab", ID: m.id, DataDir: dataDir, Peers: m.name + ":1", Insecure: true,
+		TinyVolumes: true,
+		Cluster:     "lab", ID: m.id, DataDir: dataDir, Peers: m.name + ":1", Insecure: true,
 		PeerTimeout: peerTimeout, IOTimeout: ioTimeout, RingBytes: w.ring, Version: "bubble",
 		Logger: slog.New(logHandler{w: w, name: m.name}),
 		Clock:  func() replica.Time { return offset.Add(p.elapsed(begin)) },
@@ -254,6 +253,20 @@ func (p *process) use(f func(ctx context.Context)) bool {
 	p.users--
 	p.idle.Broadcast()
 	return !p.dead()
+}
+
+// send runs a command about a volume, as servertest.Send does. id may be zero.
+func (p *process) send(ctx context.Context, volume string, id record.VolumeID, what string, request, report any) error {
+	api := servertest.API{API: p.door}
+	if q, ok := request.(client.SetRequest); ok && q.KeepBytes > 0 && q.KeepBytes < option.KeepMin {
+		_, err := api.SetUnchecked(ctx, volume, q)
+		return err
+	}
+	c := api.Client()
+	if !id.IsZero() {
+		c.UUID = id.String()
+	}
+	return servertest.Send(ctx, c, volume, what, request, report)
 }
 
 // post sends a command to the process, as a peer would.
@@ -362,42 +375,17 @@ var errRuns = errors.New("the server runs already")
 
 var errOff = errors.New("the server is off")
 
-// commandError is an answer that is not 2xx.
-type commandError struct{ client.CommandError }
-
-func (e commandError) Error() string { return e.Text + " (" + e.Code + ")" }
-
 // command asks the machine's admin door; answer may be nil.
 func (m *machine) command(what string, body, answer any) error {
-	b, err := json.Marshal(body)
-	if err != nil {
-		return err
-	}
-	method, rest := http.MethodPost, "/"+what
-	if body == nil {
-		method = http.MethodGet
-	}
-	rec := httptest.NewRecorder()
-	p := m.process()
+	p, err := m.process(), errOff
 	if !p.use(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 		defer cancel()
-		r := httptest.NewRequestWithContext(ctx, method, "/v1/volumes/"+volumeName+rest, strings.NewReader(string(b)))
-		p.door.ServeHTTP(rec, r)
+		err = p.send(ctx, volumeName, record.VolumeID{}, what, body, answer)
 	}) {
 		return errOff
 	}
-	if rec.Code/100 != 2 {
-		var e commandError
-		if err := json.Unmarshal(rec.Body.Bytes(), &e.CommandError); err != nil {
-			return fmt.Errorf("answer %d %q: %w", rec.Code, rec.Body, err)
-		}
-		return e
-	}
-	if answer == nil {
-		return nil
-	}
-	return json.Unmarshal(rec.Body.Bytes(), answer)
+	return err
 }
 
 // hard reads the volume's saved state from the machine's disk, even while it is running.
@@ -422,22 +410,9 @@ func hardOf(mem *vfs.MemFS) (h saved.Hard, ok bool, err error) {
 		return h, false, err
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
-	logs, err := logsByName(j)
+	logs, err := servertest.LogsByName(j)
 	if err != nil || logs[volumeName] == nil {
 		return h, false, err
 	}
 	return datadir.LoadHard(logs[volumeName])
-}
-
-// logsByName returns the logs of a journal, and an error if any is damaged.
-func logsByName(j *journal.Journal) (map[string]*journal.Log, error) {
-	list, err := datadir.NamedLogs(j)
-	logs := map[string]*journal.Log{}
-	for _, n := range list {
-		if n.Err != nil {
-			return nil, n.Err
-		}
-		logs[n.Name] = n.Log
-	}
-	return logs, err
 }

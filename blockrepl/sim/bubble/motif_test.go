@@ -274,6 +274,14 @@ func absentInitialMember(d *dealer) {
 	d.add(action{do: "calm", after: time.Second})
 }
 
+// replacedInTurn leaves no disk on which the snapshots were taken.
+func replacedInTurn(d *dealer) {
+	d.add(action{do: "snapshot", with: d.oneOf("plain", held)})
+	d.add(action{do: "calm"})
+	d.add(action{do: "in-turn"})
+	d.add(action{do: "calm"})
+}
+
 // churn rewrites much between snapshots, and removes the newest ones.
 func churn(d *dealer) {
 	n := 2 + d.IntN(2)

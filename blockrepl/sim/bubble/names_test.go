@@ -3,7 +3,6 @@ package bubble
 import (
 	"context"
 	"errors"
-	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -34,11 +33,7 @@ func (f *fleet) typed(at, volume string, id record.VolumeID, what string, reques
 	alive := p.use(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 		defer cancel()
-		path := "/v1/volumes/" + url.PathEscape(volume) + "/" + what
-		if !id.IsZero() {
-			path += "?" + client.UUIDParameter + "=" + id.String()
-		}
-		err = p.post(ctx, path, request, report)
+		err = p.send(ctx, volume, id, what, request, report)
 	})
 	if !alive {
 		err = errOff
@@ -56,7 +51,7 @@ func (f *fleet) mustType(at, volume, what string, request any) {
 // createOn creates a volume without a client on the servers named by the letters.
 func (f *fleet) createOn(at, name, servers string, force bool) (id record.VolumeID, err error) {
 	var r client.CreateReport
-	q := client.CreateRequest{SizeBytes: fleetSectors * sector, Servers: strings.Split(servers, ""), HealAfterSeconds: new(int64(fleetHealAfter.Seconds())), Force: force}
+	q := client.CreateRequest{SizeBytes: fleetSectors * sector, Servers: strings.Split(servers, ""), HealAfterSeconds: new(int64(fleetHealAfter.Seconds())), IgnoreSpace: force, NoMajority: force}
 	if err = f.typed(at, name, id, "create", q, &r); err == nil {
 		err = id.UnmarshalText([]byte(r.UUID))
 	}
@@ -210,8 +205,8 @@ func TestGivenUpVolumeStaysRemovedAndAForcedNameIsAConflict(t *testing.T) {
 		if err := f.typed("a", "v", record.VolumeID{}, "remove", client.RemoveRequest{}, new(any)); err == nil || !strings.Contains(err.Error(), "--no-majority") {
 			f.errorf("removed without force: %v", err)
 		}
-		f.mustType("d", "v", "rename", client.RenameRequest{To: "other", Force: true})
-		f.mustType("a", "v", "remove", client.RemoveRequest{Force: true})
+		f.mustType("d", "v", "rename", client.RenameRequest{To: "other", NoMajority: true})
+		f.mustType("a", "v", "remove", client.RemoveRequest{Disconnect: true, NoMajority: true})
 		first := f.mustCreateOn("w", "abc")
 		second, err := f.createOn("d", "w", "de", true)
 		f.net.heal()

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing/synctest"
 	"time"
@@ -20,6 +21,8 @@ type network struct {
 	seed uint64
 	tap  func(half string, data []byte) // sees each delivery; may be nil
 	wake chan struct{}                  // capacity 1: something was sent
+
+	congested atomic.Bool // new connections report a backlog; see congestedConn
 
 	mu        sync.Mutex
 	listeners map[string]*listener

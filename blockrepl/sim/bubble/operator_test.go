@@ -52,6 +52,8 @@ type operator struct {
 	careless bool             // set before the first command
 	wild     bool             // a command was given that may lose writes; guarded by mu
 	tried    map[*machine]int // promotions that status asked for since; only obey looks at it
+
+	consents []*consent // guarded by mu
 }
 
 // said is the advice of a status, and when it began.
@@ -185,7 +187,7 @@ func (o *operator) forget(m, lost *machine, force bool) {
 		return
 	}
 	o.bar(lost)
-	o.run(m, "forget", client.ForgetRequest{Server: lost.name, Force: force && !o.majority}, nil)
+	o.run(m, "forget", client.ForgetRequest{Server: lost.name, NoMajority: force && !o.majority}, nil)
 }
 
 // stop stops a machine gracefully and starts it again.
@@ -342,10 +344,6 @@ func (o *operator) do(m *machine, st *client.VolumeStatus, v *replica.Status) {
 		o.restart(m)
 		return
 	}
-	if loss := lossInAdvice.FindStringSubmatch(st.Next); loss != nil && exSnapshotForSpace.when(o.wereAllFull()) {
-		o.run(m, "bookmark", client.BookmarkRequest{Name: loss[2], Remove: true}, nil)
-		return
-	}
 	list := sim.Commands(v.Next)
 	if len(list) == 0 {
 		return
@@ -392,11 +390,6 @@ func (o *operator) do(m *machine, st *client.VolumeStatus, v *replica.Status) {
 	}
 }
 
-// wereAllFull reports whether the disk of every copy has been full. Only then may a snapshot be lost.
-func (o *operator) wereAllFull() bool {
-	return !slices.ContainsFunc(o.w.copies(), func(m *machine) bool { return !m.wasFull.Load() })
-}
-
 // runs reports whether a server that the advice requires to be off is running. Our own command may even have
 // made it master.
 func (o *operator) runs(off []record.ServerID) bool {
@@ -423,15 +416,15 @@ func (o *operator) replace(master, by *machine) {
 func (o *operator) letGo(at *machine, lost string) {
 	err := at.command("forget", client.ForgetRequest{Server: lost}, nil)
 	o.w.tracef("operator: forget %s at %s: %v", lost, at.name, err)
-	if e, ok := errors.AsType[commandError](err); !ok || e.Needs != "--force" {
+	if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Needs != "--no-majority" {
 		return
 	}
 	if newest, _, ok := o.newest(); !ok || newest.Master() != at.id {
 		return // somebody else was promoted meanwhile, perhaps the lost one
 	}
 	o.bar(o.w.machine(lost))
-	err = at.command("forget", client.ForgetRequest{Server: lost, Force: true}, nil)
-	o.w.tracef("operator: forget %s at %s --force: %v", lost, at.name, err)
+	err = at.command("forget", client.ForgetRequest{Server: lost, NoMajority: true}, nil)
+	o.w.tracef("operator: forget %s at %s --no-majority: %v", lost, at.name, err)
 }
 
 // deciding reports whether the servers may still get on by themselves.

@@ -134,7 +134,7 @@ func (t *trial) removeBackup(s *scene) *order {
 	if v == nil {
 		return nil
 	}
-	return &order{line: "backup remove " + v.uuid + " --yes", begin: func() func(outcome, answer) {
+	return &order{line: "backup remove " + v.uuid + " --yes --accept-loss", begin: func() func(outcome, answer) {
 		lives, version := v.state.is(present), v.state.version
 		return func(o outcome, _ answer) {
 			switch lives = lives && version == v.state.version; {

@@ -238,7 +238,7 @@ func (t *trial) realUse(status *client.ClusterStatus, names []string) (use clien
 		}
 		use.SizeBytes += v.SizeBytes
 		use.Volumes++
-		use.Snapshots += int64(count(list.Bookmarks, func(b client.Bookmark) bool { return !b.Automatic }))
+		use.Snapshots += int64(count(list.Snapshots, func(b client.Snapshot) bool { return !b.Automatic }))
 	}
 	return use, nil
 }

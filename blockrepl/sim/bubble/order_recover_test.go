@@ -3,6 +3,7 @@ package bubble
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -197,6 +198,9 @@ func (t *trial) recoverOrphans() {
 	t.with(func() { t.orphans = nil })
 }
 
+// doubtOfImage matches the refusals of an image that may lack something.
+var doubtOfImage = regexp.MustCompile(`the snapshots could not be verified|the image has no log|to use that image nevertheless`)
+
 // repeatRecoveries types the command for each orphan that is not back, and returns the last failure.
 func (t *trial) repeatRecoveries(status *client.ClusterStatus) (open string) {
 	for _, o := range locked(t, t.unrecovered) {
@@ -208,7 +212,11 @@ func (t *trial) repeatRecoveries(status *client.ClusterStatus) (open string) {
 		command := t.recovers(o.name, o)
 		a, result := t.typeLine(t.desk(), command.line, patienceMax)
 		if strings.Contains(a.stderr, "several volumes were called") {
-			a, result = t.typeLine(t.desk(), command.line+" --from "+o.newestImage(status), patienceMax)
+			command.line += " --from " + o.newestImage(status)
+			a, result = t.typeLine(t.desk(), command.line, patienceMax)
+		}
+		if doubtOfImage.MatchString(a.stderr) { // the ledger still checks the content and the snapshots
+			a, result = t.typeLine(t.desk(), command.line+" --accept-loss", patienceMax)
 		}
 		t.with(func() { command.begin()(result, a) })
 		if result != done {

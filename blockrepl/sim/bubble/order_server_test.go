@@ -13,14 +13,13 @@ func hasDrives(s *setup) bool { return s.drives > 0 }
 
 func init() {
 	maps.Copy(kinds, map[string]kind{
-		"drain":        {command: (*trial).drainServer},
-		"undrain":      {command: (*trial).undrain},
-		"disk-drain":   {command: (*trial).drainOneDisk, needs: hasDrives},
-		"disk-upgrade": {command: (*trial).upgradeDisks, variants: []string{"all", "one"}, needs: hasDrives},
-		"cordon":       {command: (*trial).cordon, variants: []string{"plain", "maintenance"}},
-		"heal":         {command: func(*trial, *scene) *order { return &order{line: "server heal --no-wait"} }},
-		"balance":      {command: (*trial).balance, variants: []string{"masters", "copies"}},
-		"retire":       {command: (*trial).retireMember},
+		"drain":      {command: (*trial).drainServer},
+		"undrain":    {command: (*trial).undrain},
+		"disk-drain": {command: (*trial).drainOneDisk, needs: hasDrives},
+		"cordon":     {command: (*trial).cordon, variants: []string{"plain", "maintenance"}},
+		"heal":       {command: func(*trial, *scene) *order { return &order{line: "server heal --no-wait"} }},
+		"balance":    {command: (*trial).balance, variants: []string{"masters", "copies"}},
+		"retire":     {command: (*trial).retireMember},
 	})
 }
 
@@ -79,24 +78,6 @@ func (t *trial) drainOneDisk(s *scene) *order {
 	}
 	t.victim = m
 	return t.drains("disk", m.name+"/"+t.driveOf(m, s))
-}
-
-// upgradeDisks must end the holding back before it succeeds. The next calm checks that the logs have moved.
-func (t *trial) upgradeDisks(s *scene) *order {
-	o, servers := &order{line: "disk upgrade", mustWork: t.lost == nil}, t.holders()
-	if m := t.subject(s); s.with != "all" && m != t.lost {
-		o.line, servers = o.line+" "+m.name, []*machine{m}
-	}
-	o.begin = func() func(outcome, answer) {
-		return func(result outcome, _ answer) {
-			for _, m := range servers {
-				if p := m.process(); result == done && m != t.retiring && p != nil && p.srv.Storage().HeldBack() {
-					t.errorf("`%s` has succeeded, but %s keeps its logs in the data directory", o.line, m.name)
-				}
-			}
-		}
-	}
-	return o
 }
 
 // cordon closes a server until the next calm. The oracle of healing does not know that.

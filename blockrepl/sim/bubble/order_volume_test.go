@@ -239,7 +239,7 @@ func (t *trial) removeVolume(s *scene, name string) *order {
 		return nil
 	}
 	t.release(name)
-	return &order{line: "volume remove " + name + " --yes", finally: resume, once: len(t.typing) > 0 || s.how == beside, begin: func() func(outcome, answer) {
+	return &order{line: "volume remove " + name + " --yes --accept-loss", finally: resume, once: len(t.typing) > 0 || s.how == beside, begin: func() func(outcome, answer) {
 		end := s.v.state.change(absent)
 		check := t.watchAdminHolds(s, slices.Collect(maps.Values(s.v.snapshots))...)
 		return func(o outcome, _ answer) {

@@ -116,7 +116,7 @@ func (d *dealer) preparePairs(fault string, commands []string) {
 	}
 	d.size(s.servers, 0, s.drives).create("3", "3")
 	d.files, d.archive, d.certs, d.commands = s.files, s.archive && (has("backup") || fault == "archive"), has("cert") || has("invite"), commands
-	d.teams, d.heldBack, d.moreNames = has("project"), slices.Contains(commands, "disk-upgrade"), true
+	d.teams, d.moreNames = has("project"), true
 	last := strings.Fields("rollback snapshot-remove undelete backup-restore clone create import init rename remove project-create project-set project-remove")
 	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 	slices.SortStableFunc(commands, func(a, b string) int { return slices.Index(last, a) - slices.Index(last, b) })

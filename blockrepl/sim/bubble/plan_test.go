@@ -43,8 +43,9 @@ type setup struct {
 	mib     int  // the size of a new volume; 0: the least. Clients verify only its beginning
 	lone    bool // there is one volume and no snapshot, so a journal can hang; see fleet.mayHang
 
-	fast     bool // a further drive of each server has the logs of its first drive
-	heldBack bool // the logs stay in the data directories until `disk upgrade`
+	fast bool // a further drive of each server has the logs of its first drive
+
+	congested bool // the links seem to be the limit, so that records take detours, and large ones are compressed harder
 
 	moreNames bool // volumes may also get spareNames
 
@@ -60,7 +61,7 @@ type action struct {
 	at     string        // a server's name or part; see trial.server
 	volume int           // an index into the trial's volumes, modulo their number; -1 is the newest
 	with   string        // one of the kind's variants
-	how    string        // one of manners, for a command; inMove, for some faults
+	how    string        // one of manners, for a command; inMove or inLogMove, for some faults
 	as     string        // asOwner or asRival, for a command; "": the admin types it
 	lasts  time.Duration // of a fault, 0: until the next calm; of a command, until Ctrl-C
 	n      int           // decides all further choices
@@ -108,7 +109,7 @@ func (s *setup) fields() *flag.FlagSet {
 	f.IntVar(&s.mib, "mib", 0, "")
 	f.BoolVar(&s.lone, "lone", false, "")
 	f.BoolVar(&s.fast, "fast", false, "")
-	f.BoolVar(&s.heldBack, "held-back", false, "")
+	f.BoolVar(&s.congested, "congested", false, "")
 	f.BoolVar(&s.moreNames, "more-names", false, "")
 	f.BoolVar(&s.writers, "writers", false, "")
 	f.BoolVar(&s.dense, "dense", false, "")

@@ -99,7 +99,7 @@ func (p *port) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	p.all[mine], l.p.all[theirs] = true, true
 	n.live[key] = w
 	l.queue <- theirs
-	return mine, nil
+	return mine.shown(), nil
 }
 
 func hostOf(addr string) string {
@@ -127,7 +127,7 @@ type listener struct {
 func (l *listener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.queue:
-		return c, nil
+		return c.shown(), nil
 	case <-l.closed:
 		return nil, net.ErrClosed
 	}
@@ -297,4 +297,22 @@ func (c *conn) deadline(at *time.Time, timer **time.Timer, h *half, t time.Time)
 	}
 	h.cond.Broadcast()
 	return nil
+}
+
+// congestedConn is a connection whose bytes seem to wait behind other traffic, so that slaves pass records on to each other.
+type congestedConn struct{ *conn }
+
+// Backlog implements peer.Backlogger.
+func (c congestedConn) Backlog() (unsent, rate int64) {
+	c.p.n.mu.Lock()
+	defer c.p.n.mu.Unlock()
+	return int64(64<<10 + len(c.out.fresh) + c.out.queued), 8 << 20
+}
+
+// shown returns the connection as its server sees it.
+func (c *conn) shown() net.Conn {
+	if c.p.n.congested.Load() {
+		return congestedConn{c}
+	}
+	return c
 }

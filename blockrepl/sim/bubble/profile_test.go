@@ -31,7 +31,7 @@ var profiles = []profile{
 		commands: "disk-drain undrain balance snapshot", faults: "drive new-disk crash-in", motifs: []func(*dealer){failingDrive, failingDrive, movingDisk, underFault, lastGoodCopy}},
 	{name: "outlive", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 2).create("3", "3", "2") },
 		commands: "rename resize remove snapshot disk-drain recover", faults: "reinstall move-disks", motifs: []func(*dealer){soleFault, underFault, hitMidway, lostJournals, lostJournals}},
-	{name: "stores", quick: 1, cluster: clusterWithStores, commands: "disk-drain disk-upgrade snapshot remove undelete promote resize",
+	{name: "stores", quick: 1, cluster: clusterWithStores, commands: "disk-drain disk-drain snapshot remove undelete promote resize",
 		faults: "drive drive new-disk move-disks crash-in io-error rot-file fill", motifs: []func(*dealer){troubledMove, troubledMove, failingDrive, twoFaults, underFault, soleFault, crowdedDrive}},
 	{name: "teams", quick: 1, cluster: clusterWithTeams,
 		commands: "project-create project-set project-remove project-look create import clone remove undelete rename resize snapshot snapshot-remove group rollback backup-restore look",
@@ -41,6 +41,8 @@ var profiles = []profile{
 		commands: "create import remove undelete rename retire", faults: "crash isolate reset empty clock", motifs: []func(*dealer){underFault, hitMidway, twoAtOnce, lateReturn, slowedPair, namesakes, overridden}},
 	{name: "amnesia", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create(map[int]string{3: "1", 4: "3"}[d.servers]) },
 		commands: "rename set", faults: "crash isolate", motifs: []func(*dealer){forgottenName, struckAgain, absentInitialMember}},
+	{name: "in-turn", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 2*d.IntN(2)).create(d.oneOf("2", "3")) },
+		commands: "snapshot snapshot-remove hold rollback drain", faults: "crash isolate", motifs: []func(*dealer){replacedInTurn, underFault}},
 	{name: "large", cluster: func(d *dealer) { d.mib = bulkMiB; d.size(3, 0, 0).create("3") }, commands: "snapshot", faults: "shrink", motifs: []func(*dealer){soleFault, churn}},
 	{name: "thin", cluster: func(d *dealer) { d.mib = thinMiB; d.size(3, 0, 2+d.IntN(2)).create("1") },
 		commands: "disk-drain disk-drain drain balance", faults: "clock", motifs: []func(*dealer){oneCommand}},
@@ -72,6 +74,7 @@ type dealer struct {
 func (pr *profile) draw(seed uint64) *plan {
 	d := &dealer{Rand: generator(seed, pr.name), decks: map[string][]int{}}
 	d.seed, d.limit, d.delay = seed, 1+d.IntN(3), []time.Duration{time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond}[d.IntN(3)]
+	d.congested = seed%5 == 2
 	pr.cluster(d)
 	if pr.motifs == nil {
 		return &d.plan

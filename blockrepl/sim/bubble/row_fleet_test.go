@@ -57,7 +57,7 @@ func TestLostZoneWaitsForTheOperator(t *testing.T) {
 		if n := len(f.eventsOf(client.EventMoveBlocked)); n != 1 {
 			f.errorf("%d events about the outage, want 1", n)
 		}
-		f.must("/v1/heal", client.HealRequest{})
+		f.must("/v1/heals", client.HealRequest{})
 		f.settle(f.host("c"))
 	})
 }
@@ -83,7 +83,7 @@ func TestNextMasterResumesAMove(t *testing.T) {
 		f.create("v", on("a b c"))
 		f.host("c").crash(0)
 		f.holdMove("a")
-		f.must("/v1/servers/b/volumes/v/promote", client.PromoteRequest{})
+		f.mustType("b", "v", "promote", client.PromoteRequest{})
 		f.settle(f.host("c"))
 		if n := len(f.eventsOf(client.EventMove)); n != 1 {
 			f.errorf("%d moves, want 1", n)
@@ -170,13 +170,13 @@ func TestFailedAndFullDisksAreReplaced(t *testing.T) {
 func TestDisabledHealingMovesOnlyOnRequest(t *testing.T) {
 	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
 		f.create("v", on("a b c"))
-		f.must("/v1/volumes/v/set", client.SetRequest{HealAfterSeconds: new(int64)})
+		f.mustOn("v", "set", client.SetRequest{HealAfterSeconds: new(int64)})
 		f.host("c").crash(100)
 		time.Sleep(3 * peerTimeout)
-		f.must("/v1/heal", client.HealRequest{})
+		f.must("/v1/heals", client.HealRequest{})
 		f.wantSilence()
 		f.wantMembers("v", "a b c")
-		f.must("/v1/heal", client.HealRequest{Servers: []string{"c"}, AllVolumes: true})
+		f.must("/v1/heals", client.HealRequest{Servers: []string{"c"}, AllVolumes: true})
 		f.settle(f.host("c"))
 	})
 }
@@ -248,7 +248,7 @@ func TestOldCopyOfAMovedAndRemovedVolumeIsSetAside(t *testing.T) {
 		c := f.host("c")
 		c.crash(100)
 		f.settle(c)
-		f.must("/v1/volumes/v/remove", client.RemoveRequest{Force: true})
+		f.mustOn("v", "remove", client.RemoveRequest{Disconnect: true, NoMajority: true})
 		f.restart(c)
 		f.until(peerTimeout, func() string {
 			if left := f.movesOff(c); len(left) > 0 || len(c.process().srv.Lifecycle().Removed()) != 1 {
@@ -306,7 +306,7 @@ func TestRemovalAtAStaleServerKeepsLiveCopies(t *testing.T) {
 		f.wantMembers("v", "d e f")
 		f.restart(c)
 		time.Sleep(peerTimeout)
-		f.must("/v1/servers/c/volumes/v/remove", client.RemoveRequest{Copy: true, Force: true})
+		f.mustType("c", "v", "remove", client.RemoveRequest{Copy: true, Disconnect: true, NoMajority: true, AcceptLoss: true})
 		f.host("d").crash(100)
 		f.host("e").crash(100)
 		time.Sleep(30 * peerTimeout)

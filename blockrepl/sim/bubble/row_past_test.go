@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -135,7 +136,7 @@ func rawRecord(m *machine, seq record.Seq) (raw []byte, err error) {
 		return nil, fmt.Errorf("open journal of %s: %w", m.name, err)
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
-	logs, err := logsByName(j)
+	logs, err := servertest.LogsByName(j)
 	if err != nil {
 		return nil, err
 	}

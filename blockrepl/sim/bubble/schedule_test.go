@@ -119,7 +119,10 @@ func (w *world) refuse(err error) { w.errorf("a client got an error: %v", err) }
 func playContest(t *testing.T, p *plan, met *meetings) {
 	c, rng := drawContest(&p.setup)
 	s := &schedule{contest: c, snapshots: p.snapshots, tally: &met.tally}
-	inBubble(t, p.seed, p.servers, func(w *world) { s.run(w, rng, p.actions) })
+	inBubble(t, p.seed, p.servers, func(w *world) {
+		w.net.congested.Store(p.congested)
+		s.run(w, rng, p.actions)
+	})
 	s.hit(plansPlayed, 1)
 	s.hit(undecided, s.w.history.undecided)
 	s.hit("replays of a whole journal", s.w.replayed)
@@ -137,7 +140,8 @@ type schedule struct {
 	rng       *rand.Rand // of the present fault
 	op        *operator
 	later     sync.WaitGroup
-	snapshots bool // snapshots are taken
+	snapshots bool            // snapshots are taken
+	taken     []askedSnapshot // the snapshots whose command succeeded
 }
 
 // run goes through the phases: faults, calm, perhaps a power cut of all, the end.
@@ -258,21 +262,24 @@ func (s *schedule) settle() {
 	w := s.w
 	time.Sleep(zombieMax + ioTimeout)
 	s.op.sober()
-	w.await("every server healthy under one master", healthyMax, func() bool {
-		var first client.VolumeStatus
-		for i, m := range w.machines {
-			st, ok := m.status()
-			if i == 0 {
-				first = st
-			}
-			if !ok || st.State != client.StateHealthy || st.Epoch != first.Epoch || st.Master != first.Master {
-				return false
-			}
-		}
-		return true
-	})
+	w.await("every server healthy under one master", healthyMax, w.united)
 	w.history.settle()
 	time.Sleep(2 * time.Second)
+}
+
+// united reports whether every server is healthy under one master.
+func (w *world) united() bool {
+	var first client.VolumeStatus
+	for i, m := range w.machines {
+		st, ok := m.status()
+		if i == 0 {
+			first = st
+		}
+		if !ok || st.State != client.StateHealthy || st.Epoch != first.Epoch || st.Master != first.Master {
+			return false
+		}
+	}
+	return true
 }
 
 // drain waits until every request has its answer.

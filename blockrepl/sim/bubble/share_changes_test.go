@@ -2,7 +2,6 @@ package bubble
 
 import (
 	"context"
-	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -38,97 +37,46 @@ func TestWaitingClientOfAShareMeetsOnlyItsOwnData(t *testing.T) {
 		g.mustRun("b", "snapshot create files@old")
 		g.mustRun("b", "share move files")
 		remove()
-		g.mustRun("b", create+serial+target) // the data is as the client has left it
-		remove()
-
-		g.mustRun("b", "volume clone files@old copy")
-		g.wantRefusal(createShareLine("copy")+serial, "another volume's share")
-		g.mustRun("b", "snapshot rollback files@old --yes --disconnect")
-		g.wantRefusal(create+serial, "10.0.0.99")
+		g.wantRefusal(create+serial, "--clients-stopped")
 		g.wantRefusal(create+target, "--clients-stopped")
-		g.mustRun("b", create)
-		remove() // now a gateway is the last writer again
-		g.wantRefusal(create+serial+target, "--clients-stopped")
+		g.mustRun("b", "volume clone files@old copy")
+		g.wantRefusal(createShareLine("copy")+serial, "--clients-stopped")
 		g.mustRun("b", create+serial+target+" --clients-stopped")
 		remove()
-		g.mustRun("b", create+serial+target)
+		g.wantRefusal(create+serial+target, "--clients-stopped")
+		g.mustRun("b", create)
 	})
 }
 
-// Bug: a client that was suspended before `share remove` continued on other data without a warning.
+// Bug: a client that was suspended before `share stop` continued on other data.
 func TestShareWithoutConnectionsMayHaveASuspendedClient(t *testing.T) {
 	withShare(t, "a,b,c", func(g *gateways) {
-		serial, target := " --serial "+g.exported().Serial, " --target "+g.exported().Target
-		create := createShareLine("files")
-		wantWarning := func(line string, want bool) {
-			if a := g.mustRun("b", line); strings.Contains(a.stdout+a.stderr, "can corrupt") != want {
-				g.errorf("%s: got %+v, want a warning: %t", line, a, want)
-			}
-		}
-		withdraw := func(verb string) {
-			time.Sleep(time.Minute)
-			g.mustRun("b", "share "+verb+" files")
-			g.with(func() { clear(g.served) })
-		}
 		g.mustRun("b", "snapshot create files@old")
-		g.mustRun("b", "volume clone files@old copy")
 		g.with(func() { g.asleep = true })
-		withdraw("remove")
-		wantWarning(create+serial+" --dry-run", false)
-		wantWarning(createShareLine("copy")+serial+" --dry-run", true)
-
-		g.mustRun("b", "snapshot rollback files@old --yes")
-		wantWarning(create+" --dry-run", false)
-		wantWarning(create+target+" --dry-run", true)
-		wantWarning(create+serial+" --clients-stopped --dry-run", false)
-		g.with(func() { g.caller = netip.MustParseAddr("10.0.0.77") }) // a monitor of the port must not fail a script
-		wantWarning(create+serial, true)
-
-		withdraw("stop")
+		time.Sleep(time.Minute)
+		g.mustRun("b", "share stop files")
+		g.with(func() { clear(g.served) })
 		g.mustRun("b", "share start files --dry-run")
 		g.mustRun("b", "snapshot rollback files@old --yes")
 		g.wantRefusal("share start files", "suspended")
-		withdraw("remove")
-		wantWarning(create+serial+" --dry-run", true)
 	})
 }
 
-// Bug: a forgotten session continued on a dormant share, or on a clone with its target.
-func TestDormantDiskIsRefusedWhileASessionTriesToReachIt(t *testing.T) {
-	withShare(t, "a,b,c", func(g *gateways) {
-		dormant := g.exported().Share
-		dormant.Address = netip.MustParsePrefix("10.0.0.201/24")
-		dormant.Serial = strings.Repeat("f", 32)
-		dormant.Target += "-lost"
-		create := func(volume string) string {
-			return strings.Replace(createShareLine(volume), ".200/", ".201/", 1) + " --no-wait --target " + dormant.Target
-		}
-		g.mustRun("a", "volume create restored 1MiB --servers a,b,c")
-		g.mustRun("a", "volume create copy 1MiB --servers a,b,c")
-		g.at("a", func(_ context.Context, s *server.Server) { s.Shares().Remember(s.Volume("restored").UUID(), &dormant) })
-		time.Sleep(5 * time.Second)
-		g.with(func() { g.caller = netip.MustParseAddr("10.0.0.77") })
-		g.wantRefusal(create("restored"), "10.0.0.77")
-		g.wantRefusal(create("copy"), "10.0.0.77")
-		g.mustRun("b", create("copy")+" --clients-stopped")
-		g.mustRun("b", "share remove copy --disconnect")
-		g.with(func() { g.caller = netip.Addr{} })
-		g.mustRun("b", create("restored"))
-	})
-}
-
-// Bug: once a dormant share was removed or replaced, its target was served again without a look for its sessions.
-func TestFormerDormantDiskIsRefusedWhileASessionTriesToReachIt(t *testing.T) {
-	create := strings.Replace(createShareLine("restored"), ".200/", ".201/", 1) + " --no-wait"
+// Bug: a forgotten session continued on a disk with the target of a dormant share, also after that share's end.
+func TestTargetOfADormantShareIsRefused(t *testing.T) {
+	create := func(volume string) string {
+		return strings.Replace(createShareLine(volume), ".200/", ".201/", 1) + " --no-wait"
+	}
 	remember := func(g *gateways, share *client.Share) {
 		g.at("a", func(_ context.Context, s *server.Server) { s.Shares().Remember(s.Volume("restored").UUID(), share) })
 		time.Sleep(5 * time.Second)
 	}
 	for name, end := range map[string]func(*gateways){
+		"still dormant":         func(*gateways) {},
 		"removed":               func(g *gateways) { g.mustRun("b", "share remove restored") },
 		"removed at the source": func(g *gateways) { remember(g, nil) },
 		"replaced": func(g *gateways) {
-			g.mustRun("b", create)
+			g.mustRun("b", create("restored"))
 			g.mustRun("b", "share remove restored --disconnect")
 		},
 	} {
@@ -136,14 +84,15 @@ func TestFormerDormantDiskIsRefusedWhileASessionTriesToReachIt(t *testing.T) {
 			withShare(t, "a,b,c", func(g *gateways) {
 				dormant := g.exported().Share
 				dormant.Serial = strings.Repeat("f", 32)
-				dormant.Target += "-lost"
+				dormant.Target = "iqn.2026-01.com.example:lost"
 				g.mustRun("a", "volume create restored 1MiB --servers a,b,c")
+				g.mustRun("a", "volume create copy 1MiB --servers a,b,c")
 				remember(g, &dormant)
 				end(g)
-				g.with(func() { g.caller = netip.MustParseAddr("10.0.0.77") })
-				g.wantRefusal(create+" --target "+dormant.Target, "10.0.0.77")
-				g.with(func() { g.caller = netip.Addr{} })
-				g.mustRun("b", create+" --target "+dormant.Target)
+				target := " --target " + dormant.Target
+				g.wantRefusal(create("copy")+target, "--clients-stopped")
+				g.wantRefusal(create("restored")+target, "--clients-stopped")
+				g.mustRun("b", create("restored")+target+" --clients-stopped")
 			})
 		})
 	}

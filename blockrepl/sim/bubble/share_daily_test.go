@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 )
 
@@ -81,30 +80,6 @@ func TestGatewaysOfASharedVolumeFenceEachOther(t *testing.T) {
 		wake()
 		if err := old.state.Store(g.ctx, nil); !errors.Is(err, gateway.ErrLost) {
 			g.errorf("the old holder's store: got %v", err)
-		}
-	})
-}
-
-// The report is that of a gateway of 0.5.0, whose server has not learned of the rule yet.
-func TestMasterKeepsAnOldGatewayOffAShareWithRules(t *testing.T) {
-	withGateways(t, "a,b", func(g *gateways) {
-		g.mustRun("a", "volume resize files 16MiB")
-		g.mustRun("b", "share create files --nfs --address 10.0.0.200/24 --allow 10.0.0.0/24 --lease 10s --rule 10.0.0.17=ro")
-		h := g.wantServed("a", 0, 1)
-		for _, host := range g.hosts {
-			host.end(false)
-		}
-		time.Sleep(5 * time.Second)
-		q := election.Request{Sender: election.Sender{Gateway: "a", Process: 1}}
-		holder := election.Report{Phase: election.Exported, Token: client.InheritTenure(h.saved).Token(), Confirmed: true}
-		for i, want := range []election.Action{election.Yield, election.StandBy} {
-			q.Number++
-			q.Reports = []election.Report{holder, {}}[i : i+1]
-			q.Reports[0].VolumeID = h.name.ID
-			var reply election.Reply
-			if err := g.host("a").admin().PostAsGateway(g.ctx, election.ReportPath, q, &reply); err != nil || len(reply.Orders) != 1 || reply.Orders[0].Action != want {
-				g.errorf("got %+v, %v; want the order %q", reply.Orders, err, want)
-			}
 		}
 	})
 }

@@ -22,6 +22,12 @@ import (
 // mutex while pebble ends a WAL: a bubble's time would stand still.
 var notWithSnapshots = []string{"image rot", "hang", "pause", "usurp", stranded}
 
+// askedSnapshot is a snapshot, and the time at which its command began.
+type askedSnapshot struct {
+	name string
+	at   time.Time
+}
+
 // takeSnapshots takes some until stop is closed. Many are refused: there may be no master.
 func (s *schedule) takeSnapshots(stop <-chan struct{}) {
 	if !s.snapshots {
@@ -35,7 +41,10 @@ func (s *schedule) takeSnapshots(stop <-chan struct{}) {
 		case <-time.After(time.Duration(r.ExpFloat64() * float64(time.Second))):
 		}
 		m := s.w.copies()[r.IntN(len(s.w.copies()))]
-		if err := m.command("bookmark", client.BookmarkRequest{Name: fmt.Sprintf("b%d", i)}, nil); err == nil {
+		s.op.endConsents()
+		b := askedSnapshot{fmt.Sprintf("b%d", i), time.Now()}
+		if err := m.command("bookmark", client.SnapshotRequest{Name: b.name}, nil); err == nil {
+			s.taken = append(s.taken, b)
 			s.hit("bookmarks", 1)
 		}
 	}
@@ -47,19 +56,41 @@ func mayLoseOldContent(a action) bool {
 	return slices.Contains([]string{"image-error", "image-full", "journal-rot", "old-copy", "data-lost"}, a.with)
 }
 
-// readSnapshots notes the content of each, and compares the servers.
-func (s *schedule) readSnapshots(mayBeLost bool) {
+// readSnapshots is the oracle for named snapshots: in the end every copy has every snapshot whole, with the same content.
+// It leaves out only the snapshots whose loss the operator has accepted with a flag. It notes the contents.
+func (s *schedule) readSnapshots(struck bool) {
 	w := s.w
 	w.past = map[record.Seq][]byte{}
+	lacking := s.lackingSnapshot()
+	if lacking != "" && !struck {
+		w.errorf("no fault has destroyed data, but %s", lacking)
+	}
+	if lacking != "" && !w.eventually(healthyMax, func() bool { // a copy fetches the blocks that a read has found damaged
+		lacking = s.lackingSnapshot()
+		return lacking == ""
+	}) {
+		w.errorf("a named snapshot is lost: %s", lacking)
+	}
+}
+
+// lackingSnapshot describes a snapshot that a copy lacks in whole or in part, or returns "". Wrong content is an error at
+// once.
+func (s *schedule) lackingSnapshot() (lacking string) {
+	w := s.w
 	for _, m := range w.copies() {
-		v := m.process().srv.Volume(volumeName)
-		for _, b := range v.PointInTime().Snapshots() {
-			got, err := readSnapshot(v.PointInTime().LookAt(context.Background(), b.Seq))
-			if exLostSnapshot.when(mayBeLost && errors.Is(err, snapshot.ErrLost)) {
-				continue
+		past := m.process().srv.Volume(volumeName).PointInTime()
+		list := past.Snapshots()
+		for _, b := range s.taken {
+			if !slices.ContainsFunc(list, func(o snapshot.Snapshot) bool { return o.Name == b.name }) && !s.op.gaveUp(b) {
+				lacking = fmt.Sprintf("%s lacks snapshot %s", m.name, b.name)
 			}
+		}
+		for _, b := range list {
+			got, err := readSnapshot(past.LookAt(context.Background(), b.Seq))
 			if err != nil {
-				w.errorf("snapshot %s of %s at %d: %v", b.Name, m.name, b.Seq, err)
+				if lacking = fmt.Sprintf("%s cannot read snapshot %s at %d: %v", m.name, b.Name, b.Seq, err); !errors.Is(err, snapshot.ErrLost) {
+					w.errorf("%s", lacking)
+				}
 				continue
 			}
 			s.hit("snapshots read", 1)
@@ -69,6 +100,7 @@ func (s *schedule) readSnapshots(mayBeLost bool) {
 			w.past[b.Seq] = got
 		}
 	}
+	return lacking
 }
 
 func readSnapshot(v *snapshot.View, err error) ([]byte, error) {
@@ -99,7 +131,7 @@ func (w *world) cutWhileReflinking(calls, keep int) (struck bool) {
 	m, cl := w.machines[0], w.client(0, "db1")
 	cl.moveTo(m)
 	cl.must(0, writes*length)
-	w.order(m, "bookmark", client.BookmarkRequest{Name: "s"}, nil)
+	w.order(m, "bookmark", client.SnapshotRequest{Name: "s"}, nil)
 	content := func() []byte {
 		past := m.process().srv.Volume(volumeName).PointInTime()
 		b, err := readSnapshot(past.LookAt(context.Background(), past.Snapshots()[0].Seq))

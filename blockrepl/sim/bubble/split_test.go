@@ -104,7 +104,11 @@ func (t *trial) writeAstray(z *split) {
 func (t *trial) endSplit(z *split) {
 	for began := time.Now(); !t.isUnited(z); time.Sleep(2 * peerTimeout) {
 		line := t.resolution(z)
-		if a, _ := t.typeLine(z.winner, line, patienceMax); time.Since(began) > fleetSettleMax {
+		a, _ := t.typeLine(z.winner, line, patienceMax)
+		if a.failure().Loss != "" { // the other side may have a scheduled snapshot, or one that the rightful side has removed
+			a, _ = t.typeLine(z.winner, line+" --accept-loss", patienceMax)
+		}
+		if time.Since(began) > fleetSettleMax {
 			t.errorf("the split brain of %s cannot be resolved: %s", z.name, a.stderr)
 			return
 		}

@@ -106,26 +106,26 @@ func (t *trial) misplaced(listed *client.ClusterVolume) string {
 }
 
 // wasted objects if the snapshots of a volume take much more than all that has been written, each.
-func (t *trial) wasted(listed *client.ClusterVolume, list client.BookmarkList) string {
+func (t *trial) wasted(listed *client.ClusterVolume, list client.VolumeSnapshots) string {
 	var used int64
-	for _, b := range list.Bookmarks {
+	for _, b := range list.Snapshots {
 		used += b.UsedBytes
 	}
-	if most := int64(len(list.Bookmarks)) * bulkBytes * 3 / 2; t.mib == bulkMiB && len(list.History) == 0 && used > most {
-		return fmt.Sprintf("the %d snapshots of %s take %d bytes, so removed ones have kept their space", len(list.Bookmarks), listed.Name, used)
+	if most := int64(len(list.Snapshots)) * bulkBytes * 3 / 2; t.mib == bulkMiB && len(list.History) == 0 && used > most {
+		return fmt.Sprintf("the %d snapshots of %s take %d bytes, so removed ones have kept their space", len(list.Snapshots), listed.Name, used)
 	}
 	return ""
 }
 
 // checkSchedule fails if a wrong clock has displaced the first of two hourly snapshots. A plan lasts less than two
 // hours, but after several starts with a wrong clock a server cannot tell which was right.
-func (t *trial) checkSchedule(listed *client.ClusterVolume, list client.BookmarkList) {
+func (t *trial) checkSchedule(listed *client.ClusterVolume, list client.VolumeSnapshots) {
 	first, known := t.oldest[listed.UUID]
-	i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return strings.HasPrefix(b.Name, "hourly.") })
+	i := slices.IndexFunc(list.Snapshots, func(b client.Snapshot) bool { return strings.HasPrefix(b.Name, "hourly.") })
 	switch {
 	case !known && i >= 0 && t.skews.Load() == 0:
-		t.oldest[listed.UUID] = list.Bookmarks[i].Name
-	case known && (i < 0 || list.Bookmarks[i].Name != first) && !exScheduleAfterSkews.when(t.skews.Load() > 2):
-		t.errorf("the scheduled snapshot %s@%s has expired early: %+v", listed.Name, first, list.Bookmarks)
+		t.oldest[listed.UUID] = list.Snapshots[i].Name
+	case known && (i < 0 || list.Snapshots[i].Name != first) && !exScheduleAfterSkews.when(t.skews.Load() > 2):
+		t.errorf("the scheduled snapshot %s@%s has expired early: %+v", listed.Name, first, list.Snapshots)
 	}
 }

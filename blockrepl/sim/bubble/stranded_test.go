@@ -48,6 +48,6 @@ func (o *operator) literally(m *machine, a *health.Advice) {
 	case a.Do == health.DoPromote:
 		o.run(m, "promote", client.PromoteRequest{OldMasterDead: slices.Contains(a.Flags, "--old-master-dead"), AcceptLoss: slices.Contains(a.Flags, "--accept-loss")}, nil)
 	case a.Do == health.DoForget:
-		o.run(m, "forget", client.ForgetRequest{Server: a.Servers[0].String(), Force: slices.Contains(a.Flags, "--force")}, nil)
+		o.run(m, "forget", client.ForgetRequest{Server: a.Servers[0].String(), NoMajority: slices.Contains(a.Flags, "--no-majority")}, nil)
 	}
 }

@@ -109,7 +109,7 @@ func (t *trial) fillUp(s *scene) func() {
 	return t.fillDisk(s.m)
 }
 
-// squeeze notes that a server lacks space, and may drop the snapshots that are not held.
+// squeeze notes that a server lacks space, and may drop history.
 func (t *trial) squeeze(m *machine) { t.with(func() { t.squeezed[m] = true }) }
 
 func (t *trial) tighten(s *scene) func() {
@@ -331,7 +331,7 @@ func (t *trial) troubleDrive(s *scene) func() {
 			return !slices.Contains(on, troubled) && (drained == "" || !slices.Contains(on, drained))
 		})
 	}
-	if s.with != "swap" && s.how != inMove {
+	if s.with != "swap" && !s.strikesMove() {
 		watchOthers("")
 	}
 	if d.fast && disk == slowDrive && s.with != "swap" && s.n%2 == 1 {

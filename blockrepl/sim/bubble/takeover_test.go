@@ -26,7 +26,7 @@ func TestTakeovers(t *testing.T) {
 	r := &relayRace{trial: &trial{servers: 3, doors: 1}, rng: generator(seed, "takeovers")}
 	inFleetOf(t, seed, r.servers+r.doors, 1, func(m *machine) { r.equip(m, dir) }, func(f *fleet) {
 		r.fleet = f
-		f.must("/v1/volumes/vol/create", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}})
+		f.mustOn("vol", "create", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}})
 		for round := 0; round < takeoverRounds && !r.hasFailed(); round++ {
 			r.tracef("--- round %d", round)
 			r.round()

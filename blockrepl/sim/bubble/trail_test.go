@@ -54,9 +54,9 @@ func TestAuditTrailHasEachCommandOnce(t *testing.T) {
 				w.awaitHealthy()
 			}
 			time.Sleep(5 * peerTimeout)
-			var exist client.BookmarkList
-			if err := w.machines[0].command("bookmarks", nil, &exist); err != nil || len(exist.Bookmarks) < 10 {
-				w.fatalf("%d snapshots, %v", len(exist.Bookmarks), err)
+			var exist client.VolumeSnapshots
+			if err := w.machines[0].command("bookmarks", nil, &exist); err != nil || len(exist.Snapshots) < 10 {
+				w.fatalf("%d snapshots, %v", len(exist.Snapshots), err)
 			}
 			collected.follow(w.machines[0])
 			collected.check(w, "the collector", acknowledged, exist)
@@ -84,7 +84,7 @@ func (c *collector) follow(m *machine) {
 	}
 }
 
-func (c *collector) check(w *world, who string, acknowledged map[string]bool, exist client.BookmarkList) {
+func (c *collector) check(w *world, who string, acknowledged map[string]bool, exist client.VolumeSnapshots) {
 	if len(c.last.Missing)+len(c.last.Unfinished) > 0 {
 		w.errorf("%s: missing %q, unfinished %+v", who, c.last.Missing, c.last.Unfinished)
 	}
@@ -100,7 +100,7 @@ func (c *collector) check(w *world, who string, acknowledged map[string]bool, ex
 			w.errorf("%s has the outcome %q for the acknowledged snapshot %s", who, outcomes[name], name)
 		}
 	}
-	for _, b := range exist.Bookmarks {
+	for _, b := range exist.Snapshots {
 		if o := outcomes[b.Name]; o == "" || o == client.OutcomeRefused {
 			w.errorf("%s has the outcome %q for snapshot %s, which exists", who, o, b.Name)
 		}

@@ -19,7 +19,7 @@ type trial struct {
 	*fleet
 	servers, doors, drives int
 	large, balances, certs bool
-	fast, heldBack         bool
+	fast                   bool
 	moreNames              bool
 	mib                    int
 	bucket                 *archivetest.Bucket // nil: there is no archive
@@ -130,7 +130,7 @@ func play(test *testing.T, p *plan, met *meetings) {
 	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, certs: p.certs, mib: p.mib, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
 		cordons: map[string]*fact{}, revoked: map[string]*fact{}, oldest: map[string]string{}, squeezed: map[*machine]bool{}}
 	t.usesSetting, t.archiveEvery = p.archive && p.setting, known(absent)
-	t.fast, t.heldBack, t.moreNames = p.fast, p.heldBack, p.moreNames
+	t.fast, t.moreNames = p.fast, p.moreNames
 	t.projects = newProjectLedgers(&p.setup)
 	dir := test.TempDir()
 	if p.files {
@@ -142,7 +142,11 @@ func play(test *testing.T, p *plan, met *meetings) {
 	if p.archive {
 		t.bucket = &archivetest.Bucket{Logf: func(string, ...any) {}, Rand: generator(p.seed, "archive"), Objects: map[string]archivetest.Object{}}
 	}
-	inFleetOf(test, p.seed, p.servers+p.doors, max(1, p.limit), func(m *machine) { t.equip(m, dir) }, func(f *fleet) {
+	equip := func(m *machine) {
+		m.w.net.congested.Store(p.congested)
+		t.equip(m, dir)
+	}
+	inFleetOf(test, p.seed, p.servers+p.doors, max(1, p.limit), equip, func(f *fleet) {
 		t.fleet, f.crowded = f, !p.lone
 		t.calming, t.hurry, t.vigil = make(chan struct{}), make(chan struct{}), func() {}
 		defer t.awaitOrders()
@@ -173,7 +177,6 @@ func (t *trial) equip(m *machine, dir string) {
 		withDrives(t.drives)(m)
 		t.shrinkLastDrive(m)
 		m.drives.fast = t.fast
-		m.drives.heldBack.Store(t.heldBack)
 	}
 	m.w.dir, m.w.serve = dir, t.serve
 	t.certify(m)

@@ -2,7 +2,6 @@ package bubble
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -75,9 +74,6 @@ func (m *machine) forgets(mem *vfs.MemFS) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mem, m.old = mem, nil
-	if m.drives != nil {
-		m.drives.heldBack.Store(false)
-	}
 }
 
 // start starts a machine on the remains of its disk; when its server refuses that, on
@@ -106,7 +102,7 @@ func (s *schedule) quiet() bool {
 	}
 	s.op.finish()
 	if !w.eventually(quietMax, func() bool {
-		if w.serving() && w.snapshotsArrived() {
+		if w.serving() {
 			return true
 		}
 		s.op.obey()
@@ -116,31 +112,6 @@ func (s *schedule) quiet() bool {
 	}
 	for _, m := range w.machines {
 		m.damaged.Store(false)
-	}
-	return true
-}
-
-// snapshotsArrived reports whether all copies have the same snapshots. A copy fetches them once it is in sync, and the
-// volume is healthy while they are on their way.
-func (w *world) snapshotsArrived() bool {
-	var first []string
-	for i, m := range w.copies() {
-		var names []string
-		p := m.process()
-		p.use(func(context.Context) {
-			if v := p.srv.Volume(volumeName); v != nil {
-				for _, b := range v.PointInTime().Snapshots() {
-					names = append(names, b.Name)
-				}
-			}
-		})
-		slices.Sort(names)
-		if i == 0 {
-			first = names
-		}
-		if !slices.Equal(names, first) {
-			return false
-		}
 	}
 	return true
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
@@ -132,7 +133,7 @@ func (u *user) connect() *export {
 	e, err := u.open(p, want)
 	t.tracef("%s opens %s at %s: %v", u.host.name, want, m.name, err)
 	if err != nil && strings.Contains(err.Error(), "blockrepl volume admit") {
-		u.admit(m, want.Volume)
+		u.admit(m, want.Volume, err.Error())
 	}
 	if err != nil {
 		return nil
@@ -145,11 +146,16 @@ func (u *user) connect() *export {
 	return e
 }
 
-// admit lifts the bar that a share's gateway or a command with --disconnect has put on the user's name.
-func (u *user) admit(m *machine, name string) {
+// admit lifts the bar that a refusal names. A share's gateway or a command with --disconnect has put it on the user's name,
+// or the removal of a namesake without a master has put it on anybody.
+func (u *user) admit(m *machine, name, refusal string) {
+	barred := "vm"
+	if strings.Contains(refusal, "'"+writers.Anybody+"'") {
+		barred = writers.Anybody
+	}
 	ctx, cancel := context.WithTimeout(u.t.ctx, 4*peerTimeout)
 	defer cancel()
-	_, err := m.admin().ByID(u.v.uuid).Admit(ctx, name, client.AdmitRequest{Client: "vm"})
+	_, err := m.admin().ByID(u.v.uuid).Admit(ctx, name, client.AdmitRequest{Client: barred})
 	u.t.tracef("%s is admitted at %s: %v", u.host.name, m.name, err)
 }
 

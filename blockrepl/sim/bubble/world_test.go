@@ -21,6 +21,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
@@ -362,7 +363,7 @@ func (m *machine) checkJournal(sums map[record.Seq]uint64, img []byte) (err erro
 		return err
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
-	logs, err := logsByName(j)
+	logs, err := servertest.LogsByName(j)
 	if err != nil {
 		return err
 	}

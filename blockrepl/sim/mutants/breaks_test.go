@@ -35,7 +35,7 @@ var breaks = area{"blockrepl", []mutation{
 		{"&& since(ctx, visit)", "&& since != nil && func() bool { for x := range src.Changed(ctx) { visit(x) }; return true }()"},
 	}},
 	{"keep the snapshots of a changed image", test("TestAcceptedImageAltersNoSnapshot"), edits{
-		{"broken := cmp.Or(start.DistrustReason, start.ImageMismatch)", "broken := start.DistrustReason"},
+		{"reached, cmp.Or(broken, start.ImageMismatch))", "reached, broken)"},
 	}},
 
 	// E2: a position includes its record's checksum.
@@ -46,7 +46,7 @@ var breaks = area{"blockrepl", []mutation{
 		{"case end.Outside:", "case end.Outside && false:"},
 	}},
 	{"vouch without an audit after a lost manifest", test("TestBackupWaitVouchesOnlyAfterALossIsMended"), edits{
-		{"return false, a.awaitAudit(ctx, since)", "return false, nil"},
+		{"err := a.awaitAudit(ctx, since); err != nil", "err := error(nil); err != nil"},
 	}},
 	{"vouch for the unproven base of a snapshot", test("TestSnapshotIsUnprovenUntilItsBaseIsCompared"), edits{
 		{"st.UnprovenSnapshot = a.awaitedSnapshot()", `st.UnprovenSnapshot = ""`},
@@ -70,16 +70,31 @@ var breaks = area{"blockrepl", []mutation{
 		{"if len(h.Abandonments) == 0 {", "if true {"},
 	}},
 	{"overlook a longer chain beside one's own", test("TestServerThatWasPutBackWithItsMemoryNoticesTheLongerChain"), edits{
-		{"stray.Seq > h.End().Seq &&", "false &&"},
+		{"end.Seq > h.End().Seq && !h.Abandonments.Has(end)", "false"},
 	}},
 	{"let a deposed master abandon records", test("TestDeposedMasterNeverAbandonsItsSuccessorsRecords"), edits{
-		{" && common < u.Journal.Committed()", ""},
+		{" || common >= u.Journal.Committed()", ""},
+	}},
+	{"store no branch beside another", test("TestSenderKeepsItsBranchBesideALaterEpoch"), edits{
+		{"end, err := u.sendBranch(ctx, h, common)", "end, err := TimedPos{}, error(nil)"},
+	}},
+	{"abandon a branch that grows", test("TestAbandonedBranchThatGrowsIsAForkAgain"), edits{
+		{"u.quiet.hasLasted(fork.Ends[1:]...)", "true"},
+	}},
+	{"abandon a branch that is later than the overruled epoch", test("TestOnlyAnOverruledBranchIsAbandonedAtOnce"), edits{
+		{" || u.Overruled.Less(recs[len(recs)-1].Epoch)", " || len(recs) == 0"},
+	}},
+	{"restore one of two branches unasked", test("TestRunningCopyIsAFork"), edits{
+		{"if q.Forked && !o.Vouches {", "if false {"},
+	}},
+	{"activate one of two branches unasked", test("TestActivationOfAForkedSourceIsRefused"), edits{
+		{"if err == nil && !q.AcceptLoss {", "if false {"},
 	}},
 	{"inherit from a base with another checksum", test("TestBaseWithAnotherChecksumIsNoParent"), edits{
 		{"if at.Sum != 0 && spans(chain, at.Seq) {", "if false {"},
 	}},
 	{"keep a standby at an abandoned position", test("TestArchiveAndStandbyFollowServersThatWerePutBack"), edits{
-		{"if x.cached && !livesBelow || x.source.Manifest == nil || m.Void", "if true || m.Void"},
+		{"if x.cached || x.source.Manifest == nil || m.Void", "if true || m.Void"},
 	}},
 	{"restore a snapshot from another history's records", test("TestArchiveAndStandbyFollowServersThatWerePutBack"), edits{
 		{"r != nil && !isTakenBy(s, r)", "r != nil && false"},
@@ -88,9 +103,9 @@ var breaks = area{"blockrepl", []mutation{
 		{" || !x.v.Continues(at)", ""},
 	}},
 	{"prune down to an abandoned base", test("TestAbandonedBaseDoesNotReplaceTheBaseOfASnapshot"), edits{
-		{"return keep.abandoned.Has(b.At)", "return false"},
+		{"return p.keep.abandoned.Has(b.At)", "return false"},
 	}},
 	{"prune from elsewhere down to an abandoned base", test("TestAbandonedBaseDoesNotReplaceTheBaseOfASnapshot"), edits{
-		{"return slices.ContainsFunc(trusted, func(b storedBase) bool { return b.BaseName == name })", "return true"},
+		{"return slices.Contains(s.Bases, b.BaseName)", "return true"},
 	}},
 }}

@@ -24,7 +24,7 @@ var changedBlocks = area{"blockrepl", []mutation{
 		{"\tc.app.syncChangeRecord()\n", ""},
 	}},
 	{"believe the record of changes after an older version has run", test(absenceBeyondKeep), edits{
-		{"if err != nil || tracked {", "if err != nil || tracked || true {"},
+		{"if !kept.Changes {", "if false {"},
 	}},
 	{"patch an image that was swapped during its resync", test(absenceBeyondKeep), edits{
 		{"again.Known.Reopened = true", "again.Known.Reopened = false"},

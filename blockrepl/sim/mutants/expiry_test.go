@@ -39,15 +39,6 @@ var archiveLocks = area{"blockrepl/backup/archive", []mutation{
 	{"count a failed renewal of a lock", test("TestLostLockStaysLostWhileAnotherServerHoldsIt"), edits{
 		{"l.renewed = renewed", "_ = renewed"},
 	}},
-	{"hide a written clone's need from release 0.5.0", test("TestPrunerThatIgnoresSameAsKeepsTheStateOfAWrittenClone"), edits{
-		{"uint64(state.Taken), kind), false)", "uint64(state.Taken), kind), true)"},
-	}},
-	{"hide a clone's need from release 0.5.0", test("TestDeleterThatIgnoresSameAsSparesTheStateOfAClone"), edits{
-		{"d.addStandIn()", ""},
-	}},
-	{"forget that a server has run release 0.5.0", test("TestArchiveRemembersAServerOfAnOldRelease"), edits{
-		{"last.AlwaysNew || last.Time.IsZero()", "true"},
-	}},
 }}
 
 // verifyingBackups holds the rule by which a check of backups tells pruning from damage.

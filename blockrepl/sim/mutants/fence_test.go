@@ -64,6 +64,16 @@ var fixedNames = area{"blockrepl", []mutation{
 		{"bars := r.barsOfOtherSide(disconnect)", "bars := r.barsOfOtherSide(nil)"},
 	}},
 
+	{"detach a client whose connection a server has closed", test("TestOnlyTheClientEndsItsAttachment"), edits{
+		{"if a.stays && broken {", "if false {"},
+	}},
+	{"free the old name of a quiet client", test("TestOldNameIsKeptUntilItsClientHasLeft"), edits{
+		{"|| l.hasQuietClient(ctx, v, &d) {", "{"},
+	}},
+	{"leave no bars on the name of a removed volume", test("TestBarsPassToTheNextVolumeOfTheName"), edits{
+		{"l.leaveBars(ctx, &d, d.Names(), l.cutOff(ctx, &d, &at, skip))", ""},
+	}},
+
 	{"begin a tenure without a master", test("TestTenureBeginsOnlyUnderAMaster"), edits{
 		{"if info.Begin && !c.settled {", "if false {"},
 	}},

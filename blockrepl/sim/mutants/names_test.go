@@ -9,13 +9,13 @@ var names = area{"blockrepl", []mutation{
 		{` + KeyLabel + "= "`, ""},
 	}},
 	{"give a name back to the original of a moved volume", test("TestRemovedCopyLeavesItsNameOnlyToALivingOriginal"), edits{
-		{"best = slices.Concat(best, h.outlivers(t, q))", ""},
+		{"h.outlivers(t, q), h.endedOriginals", "h.endedOriginals"},
 	}},
 	{"take a rehearsal for a move", test("TestNameAndTimeGiveTheVolumeThatClientsSaw"), edits{
-		{"(restored.own || switchedOff)", "(true || switchedOff)"},
+		{"lives := v.own && v.last()", "lives := v.last()"},
 	}},
 	{"give a removed volume's name to its rehearsal", test("TestRehearsalNeverTakesANameFromTheReadersOwnVolume"), edits{
-		{"best = slices.Concat(best, h.rehearsedOriginals(t, q))", ""},
+		{", h.endedOriginals(t, q))", ")"},
 	}},
 	{"ignore the names that an archive has missed", test("TestNameIsRefusedForATimeWhoseHolderTheArchiveHasMissed"), edits{
 		{"v.missed = missed", ""},

@@ -3,7 +3,7 @@ package mutants
 // proving holds the rules by which a backup or a standby that differs from its volume is found and mended (E3, E4).
 var proving = area{"blockrepl", []mutation{
 	{"vouch for a backup whose sender alone knows of a difference", test("TestProofMendsAnIdleVolumeThatChangedWithoutARecord"), edits{
-		{"ok && a.o.Store.String() == news.Archive", "ok && a.o.Store.String() == news.Archive && false"},
+		{"if r.hasNews.Swap(false) {", "if false {"},
 	}},
 	{"compare a snapshot only hours after an outage", test("TestSnapshotIsComparedSoonAfterALongOutage"), edits{
 		{"longest := baseRetry", "longest := ProofEvery / 4"},
@@ -18,7 +18,7 @@ var proving = area{"blockrepl", []mutation{
 		{"a.demands.begin(time.Now())", "a.demands.begin(time.Now()) }; if false {"},
 	}},
 	{"never compare an idle volume", test("TestProofMendsAnIdleVolumeThatChangedWithoutARecord"), edits{
-		{"f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare", "f.age >= f.every+time.Duration(f.rank)*f.every/proofWaitShare && false"},
+		{"unproven || now.Sub(w.seenAt) >= min(ProofEvery, 2*a.o.Bases)", "unproven"},
 	}},
 	{"ask the store about an unchanged volume", test("TestProofOfAnUnchangedVolumeAsksNoStore"), edits{
 		{"last.Matches(at, measured.Digests.Total())", "last.Matches(at, measured.Digests.Total()) && false"},
@@ -45,7 +45,7 @@ var proving = area{"blockrepl", []mutation{
 		{"\ta.census.Load().beforeApplying(recs)\n", ""},
 	}},
 	{"leave the comparison of a new base to a sender that fails", test("TestBaseIsUnprovenUntilAnotherServerStepsIn"), edits{
-		{"f.madeBase || f.stepsIn", "f.madeBase"},
+		{", st.Proof != nil && st.Proof.Failure != \"\":", ":"},
 	}},
 	{"only sample the partly written blocks", test("TestEveryPartlyWrittenBlockIsComparedIfBasesAreRare"), edits{
 		{"c.volume.Thorough || ", ""},
@@ -60,7 +60,7 @@ var proving = area{"blockrepl", []mutation{
 		{"&& !provenSince", "&& !provenSince && false"},
 	}},
 	{"rebuild a manifest without its abandoned chains", test("TestRebuiltManifestListsTheAbandonedChain"), edits{
-		{"h.Abandonments = u.knownAbandoned(segments, bases)", ""},
+		{"u.SuspectFork() // the lost manifest", "// the lost manifest"},
 	}},
 	{"inherit the ranges that differ", test("TestBlockThatTheRecordOfChangesOmitsIsFoundAndMended"), edits{
 		{"\tp = k.o.Mending.distrust(p)\n", ""},

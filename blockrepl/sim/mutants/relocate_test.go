@@ -46,6 +46,6 @@ var relocating = area{"blockrepl", []mutation{
 		{"Heal: want.Heal}", "Heal: true}"},
 	}},
 	{"level disks for no gain", test("TestLevelMovesBetweenDisks"), edits{
-		{"< levelMargin*share }", "<= share }"},
+		{"after.promised() < promiseMargin*from.promised()", "after.promised() <= from.promised()"},
 	}},
 }}

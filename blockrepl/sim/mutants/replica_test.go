@@ -304,7 +304,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 
 	// Advice.
 	{"advise a flag", model(62), edits{
-		{"switch {\n\tcase !p.Forced && p.NeedsCopy:", "if p.Forced { forget.Flags = []string{\"--force\"}; return []Advice{help, forget} }\nswitch {\n\tcase !p.Forced && p.NeedsCopy:"},
-		{"Off: c.Away[:1]}", "Off: c.Away[:1], Flags: []string{\"--force\"}}"},
+		{"switch {\n\tcase !p.Forced && p.NeedsCopy:", "if p.Forced { forget.Flags = []string{\"--no-majority\"}; return []Advice{help, forget} }\nswitch {\n\tcase !p.Forced && p.NeedsCopy:"},
+		{"Off: c.Away[:1]}", "Off: c.Away[:1], Flags: []string{\"--no-majority\"}}"},
 	}},
 }}

@@ -48,10 +48,10 @@ var sharing = area{"blockrepl", []mutation{
 		{"(m.move.to != nil || m.volume.Superseded)", "m.move.to != nil"},
 	}},
 	{"serve a waiting client after a rollback", test("TestWaitingClientOfAShareMeetsOnlyItsOwnData"), edits{
-		{"case rewritten || share.Replaced:", "case !rewritten && share.Replaced:"},
+		{`case c.q.Serial != "" || `, `case `},
 	}},
-	{"forget the clients of a dormant share at its removal", test("TestFormerDormantDiskIsRefusedWhileASessionTriesToReachIt"), edits{
-		{"return addDormant(list, dormant)", "return addDormant(list, dormant)[:len(list)]"},
+	{"forget the clients of a dormant share at its removal", test("TestTargetOfADormantShareIsRefused"), edits{
+		{"s.noteWithdrawn(ctx, id, dormant, q.NoMajority)", "s.noteWithdrawn(ctx, id, &client.Share{}, q.NoMajority)"},
 	}},
 	{"let requests pass while nfsd can end a lock holder's session", test("TestRequestsWaitBeforeNfsdCanEndALockHoldersSession"), edits{
 		{"s.access.suspend(suspends)", "s.access.suspend(suspends && false)"},

@@ -43,7 +43,7 @@ var shell = area{"blockrepl", []mutation{
 		{"for p := range c.saves {\n\t\tif err := c.img.Sync(); err != nil {", "for p := range c.saves {\n\t\tif err := error(nil); err != nil {"},
 	}},
 	{"rename a new identity before it is fsynced", test("TestSmallFileOutlivesAPowerCutOnceItIsWritten"), edits{
-		{"err = f.Sync()", "err = nil"},
+		{"err = f.Sync()\n\t}\n\tif err == nil {\n\t\terr = files.Rename(", "err = nil\n\t}\n\tif err == nil {\n\t\terr = files.Rename("},
 	}},
 	{"forget the directory of a new identity", test("TestSmallFileOutlivesAPowerCutOnceItIsWritten"), edits{
 		{"return files.SyncDir(filepath.Dir(path))", "return nil"},

@@ -5,11 +5,8 @@ var freeing = area{"blockrepl", []mutation{
 	{"let the largest volume give first, whatever it has", test("TestAllVolumesGiveInOneOrder"), edits{
 		{"o.Class < offers[best].Class || o.Class == offers[best].Class && ", ""},
 	}},
-	{"drop a snapshot that frees nothing", test("TestAllVolumesGiveInOneOrder"), edits{
+	{"delete a removed volume that frees nothing", test("TestAllVolumesGiveInOneOrder"), edits{
 		{"return o.Bytes > d.Reserve/16", "return o.Bytes > 0"},
-	}},
-	{"drop a snapshot while space is coming", test("TestNamedSnapshotsWaitForSpaceThatIsComing"), edits{
-		{"return o.Class == Coming", "return false"},
 	}},
 	{"delete a former copy for its clone's blocks", test("TestSharedBlocksCountOnlyIfAnotherFormerCopyMayHaveThem"), edits{
 		{"min(im.Shared, shared-im.Shared)/2", "min(im.Shared, shared)"},
@@ -23,14 +20,14 @@ var freeing = area{"blockrepl", []mutation{
 	{"keep the removed snapshots after the newest", test("TestRemovedSnapshotsGiveTheirSpaceBack"), edits{
 		{"if list[last].Layer != 0 || newest.gains(d, partsMost) &&", "if list[last].Layer != 0 || false &&"},
 	}},
-	{"forget a compaction that was put off", test("TestCompactionThatWasPutOffComesBeforeAnyLoss"), edits{
+	{"forget a compaction that was put off", test("TestCompactionThatWasPutOffRunsOnceSpaceIsScarce"), edits{
 		{"return *w, w.worthwhile(d, p.pauseIsOver()) && w.fits(d)", "return *w, false && w.fits(d)"},
 	}},
 }}
 
 var holds = area{"blockrepl/snapshot/space.go", []mutation{
-	{"drop a held snapshot", test("TestOnlySnapshotsBeforeAHeldOneAreGivenUp"), edits{
-		{"return !b.Held()", "return true"},
+	{"drop a named snapshot", test("TestOnlyAutomaticSnapshotsAreGivenUp"), edits{
+		{"return !b.Automatic() || goes && b.Seq >= target.Seq", "return goes && b.Seq >= target.Seq"},
 	}},
 }}
 

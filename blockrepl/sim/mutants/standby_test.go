@@ -24,7 +24,7 @@ var standby = area{"blockrepl", []mutation{
 		{"case rec != nil && r.snapshotsInconsistentState(rec):", "case false:"},
 	}},
 	{"remove the last whole state in a stretch", test("TestActivationInADirtyIntervalReturnsToTheLastConsistentState"), edits{
-		{"if needed && b.Name+b.Existing", "if needed && false && b.Name+b.Existing"},
+		{"return snapshot == ConsistentSnapshot && s.IsStandby()", "return false && snapshot == ConsistentSnapshot && s.IsStandby()"},
 	}},
 	{"offer a moment of a stretch", test("TestDirtyIntervalOffersNoMoment"), edits{
 		{"case fill.Hides(seq):", "case false:"},

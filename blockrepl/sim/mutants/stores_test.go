@@ -26,7 +26,4 @@ var diskStores = area{"blockrepl", []mutation{
 	{"move a log without its anchor", test("TestPowerCutAtEveryStepOfAMoveLeavesOneWholeCopy"), edits{
 		{"err = m.anchor.Save(m.records.to.Last())", ""},
 	}},
-	{"end the way back before the upgrade", test("TestReleasedDisksWorkAsTheyAreUntilTheyAreUpgraded"), edits{
-		{"s.heldBack.Store(!s.o.Data.HasStores() && set.HoldsImageFiles())", ""},
-	}},
 }}

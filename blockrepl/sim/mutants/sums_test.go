@@ -29,7 +29,7 @@ var summing = area{"blockrepl/store/image", []mutation{
 		{"return ok && wrong == nil, nil", "return ok || wrong == nil, nil"},
 	}},
 	{"S2: save old contents without checking", test("TestOldContentsAreRepairedBeforeTheyAreSaved"), edits{
-		{"return im.read(p, off) })\n\tif damage,", "return im.disk.readAt(p, off) })\n\tif damage,"},
+		{"return im.read(p, off) }) }\n", "return im.disk.readAt(p, off) }) }\n"},
 	}},
 	{"S2: believe a hole that should hold data", test("TestMisplacedAndLostWritesShow"), edits{
 		{"if err != nil || !hole || im.sums == nil {", "if true {"},
@@ -55,7 +55,7 @@ var sumsFiles = area{"blockrepl/store/sums", []mutation{
 // sumsUse are the rules by which a server decides that sums belong to an image.
 var sumsUse = area{"blockrepl/volume", []mutation{
 	{"S1: keep sums that an older version has outdated", test("TestImageLosesItsSumsIfTheyCannotBeTrusted/an_older_version_ran"), edits{
-		{"if err != nil || summed {", "if err != nil || summed || true {"},
+		{"if !kept.Sums {", "if false {"},
 	}},
 	{"S1: keep the sums of an image that the operator accepts", test("TestAcceptedImageLosesItsSums"), edits{
 		{"if s.Accepts {", "if false {"},

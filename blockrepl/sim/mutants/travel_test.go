@@ -13,16 +13,28 @@ var snapshotTransfer = area{"blockrepl", []mutation{
 		{"needed := neededIn(s); len(needed) > 0 {", "needed := neededIn(s); false {"},
 	}},
 	{"resync the last holder of a snapshot", test("TestResyncWaitsForASnapshotThatOnlyItsServerHas"), edits{
-		{"if r.spared.All &&", "if false &&"},
+		{"if r.isSpared(p) {", "if false {"},
+	}},
+	{"give up a named snapshot for a resync", test("TestResyncOfTheSecondCopyWaitsUntilAPersonRemovesTheSnapshot"), edits{
+		{"if len(lacked) == 0 && !own.ListUnknown {", "if true {"},
 	}},
 	{"resync without the list of snapshots", test("TestResyncedCopyKnowsWhatItLacksBeforeItIsInSync"), edits{
 		{"r.v.snapshotTransfers.LearnList(ctx)", ""},
 	}},
-	{"give up a held snapshot for a resync", test("TestResyncGivesUpOnlyASnapshotWithoutAHold"), edits{
-		{"(b.Held() || !late) &&", "!late &&"},
+	{"resync two holders that rely on each other", test("TestTwoHoldersDoNotRelyOnEachOther"), edits{
+		{"return id == s.roster.InSync[i].ID", "return false"},
 	}},
-	{"stay at one copy for a held snapshot", test("TestHeldSnapshotKeepsNoVolumeAtOneCopy"), edits{
-		{"len(overdue) > 0 && s.hasOneCopy() {", "false {"},
+	{"call a master healthy before a new copy has the snapshots", test("TestVolumeIsDegradedUntilANewCopyHasTheSnapshots"), edits{
+		{"next[id] = now.Number", "_ = was"},
+	}},
+	{"drop the snapshots beside a wrong image", test("TestSnapshotsReturnWithTheRightImage"), edits{
+		{"load = v.SnapshotStore.LoadShelved", "load = v.SnapshotStore.Load"},
+	}},
+	{"keep the snapshots of an image that is given up", test("TestAcceptedImageInheritsNoSnapshot"), edits{
+		{"v.SnapshotStore.Unshelve()", ""},
+	}},
+	{"call a volume healthy while its snapshots are on their way", test("TestFleetScripts/servers-are-emptied-in-turn"), edits{
+		{"for _, f := range found {\n\t\tt.State = client.StateDegraded", "for _, f := range found {\n\t\tif f.Next.Text == \"\" {\n\t\t\tcontinue\n\t\t}\n\t\tt.State = client.StateDegraded"},
 	}},
 	{"revive a snapshot that has expired", test("TestListOfAnotherServerRevivesNothing"), edits{
 		{"(!ours[b.Seq] || b.Held()) &&", "len(ours) >= 0 &&"},
@@ -49,12 +61,12 @@ var snapshotTransfer = area{"blockrepl", []mutation{
 
 	// B2: a loss is reported.
 	{"stay healthy without a snapshot", test("TestLostSnapshotIsReportedUntilItIsRemoved"), edits{
-		{"t.State = client.StateDegraded\n\t\t\tnext.Text = t.say", "next.Text = t.say"},
+		{"t.State = client.StateDegraded\n\t\tnext := f.Next", "next := f.Next"},
 	}},
 	{"call a snapshot lost while its server is away", test("TestLostSnapshotIsReportedUntilItIsRemoved"), edits{
 		{"w.lost = !b.Damaged && len(w.unsure) == 0", "w.lost = !b.Damaged"},
 	}},
-	{"forget a snapshot that was dropped for space", test("TestSnapshotDroppedForSpaceReturnsOnlyWhenThereIsSpace"), edits{
+	{"forget a snapshot that was dropped", test("TestSnapshotsAreDroppedIfTheirLogLostItsEnd"), edits{
 		{"			default:\n				p.snapshots.miss(b)\n", ""},
 	}},
 

@@ -43,7 +43,7 @@ var certificates = area{"blockrepl", []mutation{
 		{"if err := g.Check(c); err != nil || force {", "if err := g.Check(c); true {"},
 	}},
 	{"N7: admit at a start without asking", test("TestStartedServerAsksBeforeItAdmits"), edits{
-		{"c != nil && left > 0 {", "c != nil && left > 0 && false {"},
+		{"if c == nil || g.opt.Directory.Informed() {", "if true {"},
 	}},
 	{"N7: open a link with a revoked certificate", test(revokedPeer), edits{
 		{"trust.Check(s.PeerCertificates[0]); err != nil {\n\t\t\treturn distrusted{err}", "trust.Check(s.PeerCertificates[0]); err != nil {\n\t\t\treturn nil"},

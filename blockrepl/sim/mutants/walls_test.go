@@ -12,7 +12,7 @@ var walls = area{"blockrepl", []mutation{
 		{`!v.Copy && w.has("", v.UUID)`, `!v.Copy && w.HasName(v.Name)`},
 	}},
 	{"end a page at a foreign uuid", test("TestWalls"), edits{
-		{"page.scope = view.Scope", "_ = view.Scope"},
+		{"limit: client.PageMax, scope: scope}", "limit: client.PageMax}"},
 	}},
 	{"plan the restore of a foreign backup that is named by its uuid", test("TestWalls"), edits{
 		{"if !scope.Limited() && !errors.Is(err, objstore.ErrMissing) {", "if !errors.Is(err, objstore.ErrMissing) {"},

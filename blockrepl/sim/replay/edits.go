@@ -22,9 +22,13 @@ type edit struct {
 const (
 	hasher = "typ.Hasher("
 	hash   = "replayHash(typ, "
+
+	// The functions for keys of 32 and 64 bits and for strings compute the hash themselves, and must agree with replayHash.
+	inlineHash = "if memHashAESImplemented && UseAeshash {"
+	orAddress  = "if replayIsAddress(typ.Key) {\nhash = 0\n} else " + inlineHash
 )
 
-// edits make the standard library call the deterministic code in the files that the overlay adds. They fit Go 1.26.
+// edits make the standard library call the deterministic code in the files that the overlay adds. They fit Go 1.27.
 var edits = []edit{
 	{"runtime/runtime2.go", 1, "\tbubble  *synctestBubble\n", "\tbubble  *synctestBubble\n\treplay replayG\n"},
 	{"runtime/synctest.go", 1, "type synctestBubble struct {\n", "type synctestBubble struct {\n\treplay replayBubble\n"},
@@ -65,13 +69,16 @@ var edits = []edit{
 	{"runtime/mgc.go", 1, "\tif poolcleanup != nil {\n", "\tif poolcleanup != nil && !replayOwnsPools {\n"},
 
 	// These edits make the iteration order of maps follow from the seed.
-	{"runtime/alg.go", 2, "bootstrapRand()", "replayMix(uint64(i) + 1)"},
+	{"internal/runtime/maps/runtime_alg.go", 1, "uintptr(bootstrapRand())", "uintptr(replayKey(i))"},
+	{"internal/runtime/maps/runtime_alg.go", 1, "key[i] = bootstrapRand()", "key[i] = replayKey(i)"},
 	{"runtime/rand.go", 1, "func maps_rand() uint64 {\n\treturn rand()", "func maps_rand() uint64 {\n\treturn replayMapRand()"},
 	{"internal/runtime/maps/map.go", 5, hasher, hash},
-	{"internal/runtime/maps/runtime.go", 3, hasher, hash},
-	{"internal/runtime/maps/runtime_fast32.go", 4, hasher, hash},
-	{"internal/runtime/maps/runtime_fast64.go", 4, hasher, hash},
-	{"internal/runtime/maps/runtime_faststr.go", 4, hasher, hash},
+	{"internal/runtime/maps/runtime.go", 2, hasher, hash},
+	{"internal/runtime/maps/runtime_fast32.go", 3, inlineHash, orAddress},
+	{"internal/runtime/maps/runtime_fast32.go", 6, "m.seed", "0"},
+	{"internal/runtime/maps/runtime_fast64.go", 3, inlineHash, orAddress},
+	{"internal/runtime/maps/runtime_fast64.go", 6, "m.seed", "0"},
+	{"internal/runtime/maps/runtime_faststr.go", 6, "m.seed", "0"},
 	{"internal/runtime/maps/table.go", 4, hasher, hash},
 	{"internal/runtime/maps/table.go", 1, "const maxTableCapacity = 1024", "const maxTableCapacity = 8192"},
 	{"internal/runtime/maps/table.go", 1, "\tt.split(typ, m)\n", "\treplayMaySplit(typ)\n\tt.split(typ, m)\n"},

@@ -1,9 +1,9 @@
 package servertest
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -47,16 +48,64 @@ func APIOf(s *server.Server) API {
 	return API{api.(*admin.API)}
 }
 
-// Command sends a command for v to the admin API of its server.
+// Command sends a command for v to the admin API of its server. what and body are as for Send.
 func Command[Report any](ctx context.Context, v *volume.Volume, what, body string) (report Report, err error) {
-	rec := httptest.NewRecorder()
-	APIOf(ServerOf(v)).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+v.Name()+"/"+what, strings.NewReader(body)))
-	if rec.Code == http.StatusOK {
-		err = json.Unmarshal(rec.Body.Bytes(), &report)
-		return report, err
+	err = Send(ctx, APIOf(ServerOf(v)).Client(), v.Name(), what, json.RawMessage(body), &report)
+	return report, err
+}
+
+// Client returns a client of the API.
+func (a API) Client() *client.Client { return client.NewWithTransport("test", apiTransport{a}) }
+
+// Send runs a command about a volume, and stores its report unless that is nil. what names a method of c, in lower case, or
+// is the rest of a route's path. request is encoded as JSON; without one, the route gets a GET.
+func Send(ctx context.Context, c *client.Client, volume, what string, request, report any) error {
+	method := http.MethodPost
+	if request == nil {
+		method = http.MethodGet
 	}
-	refusal := new(client.CommandError)
-	return report, errors.Join(json.Unmarshal(rec.Body.Bytes(), refusal), refusal)
+	do, ok := map[string]sender{
+		"create": by(c.Create), "remove": by(c.Remove), "rename": by(c.Rename), "resize": by(c.Resize), "set": by(c.Set),
+		"bookmark": by(c.Snapshot), "rollback": by(c.Rollback), "promote": by(c.Promote), "drill": by(c.Drill),
+	}[what]
+	if !ok {
+		do = by(client.Endpoint[json.RawMessage, json.RawMessage](method + " /v1/volumes/{name}/" + what).Via(c))
+	}
+	answer, err := do(ctx, volume, request)
+	if err != nil || report == nil {
+		return err
+	}
+	return convert(answer, report)
+}
+
+type sender func(ctx context.Context, volume string, request any) (report any, err error)
+
+func by[Request, Report any](method func(context.Context, string, Request) (Report, error)) sender {
+	return func(ctx context.Context, volume string, request any) (any, error) {
+		var q Request
+		if err := convert(request, &q); err != nil {
+			return nil, err
+		}
+		return method(ctx, volume, q)
+	}
+}
+
+// convert copies a value through JSON, and refuses to lose a field.
+func convert(from, into any) error {
+	text, err := json.Marshal(from)
+	if err != nil {
+		return err
+	}
+	dec := json.NewDecoder(bytes.NewReader(text))
+	dec.DisallowUnknownFields()
+	return dec.Decode(into)
+}
+
+var setStep = operation.RefTo[client.SetRequest, client.SetReport]("volume set")
+
+// SetUnchecked sets options as a server's own job does, which may keep fewer records than a client can ask for.
+func (a API) SetUnchecked(ctx context.Context, volume string, q client.SetRequest) (client.SetReport, error) {
+	return operation.Call(AsRoot(ctx), a.Host(), setStep, operation.At{Volume: volume}, q)
 }
 
 // Ask sends a request to a server's admin handler and decodes the answer.
@@ -69,6 +118,13 @@ func Ask[T any](t *testing.T, s *server.Server, method, path, body string) (T, i
 		t.Fatalf("%s %s answered %d %q: %v", method, path, rec.Code, rec.Body, err)
 	}
 	return out, rec.Code
+}
+
+// Page returns the body of server i's answer to a GET, such as its metrics.
+func (c *Cluster) Page(i int, path string) string {
+	rec := httptest.NewRecorder()
+	APIOf(c.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(c.T.Context(), http.MethodGet, path, nil))
+	return rec.Body.String()
 }
 
 // ServerOf returns the running server that has v, or nil.

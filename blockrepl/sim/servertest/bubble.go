@@ -52,11 +52,7 @@ func inMemory(o *server.Options, fs vfs.FS, n *peertest.Net, seed uint64) {
 func InBubble(t *testing.T, n int, change func(*server.Options), f func(t *testing.T, c *Cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := clusterOn(t, n, change, vfs.NewMem)
-		defer func() {
-			for i := range c.Servers {
-				c.Kill(i)
-			}
-		}()
+		defer c.KillAll()
 		f(t, c)
 	})
 }
@@ -65,11 +61,7 @@ func InBubble(t *testing.T, n int, change func(*server.Options), f func(t *testi
 func NewMemCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	c, _ := clusterOn(t, n, change, vfs.NewMem)
 	c.Volume.Size = VolumeSize
-	t.Cleanup(func() {
-		for i := range c.Servers {
-			c.Kill(i)
-		}
-	})
+	t.Cleanup(c.KillAll)
 	return c
 }
 

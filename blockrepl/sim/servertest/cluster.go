@@ -68,11 +68,7 @@ func NewCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	for _, a := range c.Addrs {
 		c.Volume.Servers = append(c.Volume.Servers, a.ID)
 	}
-	t.Cleanup(func() {
-		for i := range c.Servers {
-			c.Kill(i)
-		}
-	})
+	t.Cleanup(c.KillAll)
 	return c
 }
 
@@ -126,7 +122,7 @@ func (c *Cluster) Options(i int) server.Options {
 	o := server.Options{
 		Cluster: "lab", ID: c.Addrs[i].ID, DataDir: filepath.Join(c.Dir, c.Addrs[i].ID.String()),
 		Peers: c.Addrs[i].Addr, Servers: c.Addrs, Volumes: []volume.Options{c.Volume},
-		PeerTimeout: time.Second, Version: "test",
+		PeerTimeout: time.Second, Version: "test", TinyVolumes: true,
 		Logger: slog.New(slog.NewTextHandler(testLog{c.T}, nil)).With("at", c.Addrs[i].ID.String()),
 		OpenJournal: func(o journal.Options) (*journal.Journal, error) {
 			o.MemTableBytes = 4 << 20
@@ -173,6 +169,14 @@ func (c *Cluster) Kill(i int) {
 	defer apis.Delete(s)
 	if err := s.Close(); err != nil && !errors.Is(err, journal.ErrFailed) {
 		c.T.Errorf("Close %d: %v", i, err)
+	}
+}
+
+// KillAll kills the servers that run.
+func (c *Cluster) KillAll() {
+	c.T.Helper()
+	for i := range c.Servers {
+		c.Kill(i)
 	}
 }
 

@@ -130,8 +130,3 @@ func (g *Gateways) Move(_ context.Context, id record.VolumeID, to string, dryRun
 
 // AwaitWithdrawal implements provision.Gateways.
 func (*Gateways) AwaitWithdrawal(context.Context, record.VolumeID) error { return nil }
-
-// Listen implements provision.Gateways. It hears no client.
-func (*Gateways) Listen(context.Context, client.Share, []client.ShareGateway) (netip.Addr, error) {
-	return netip.Addr{}, nil
-}

@@ -16,7 +16,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal"
 )
 
 // AwaitArchive waits until server i reports that the archive has a base (full backup) and all committed records.
@@ -89,7 +91,7 @@ func (a apiTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // Operator returns an admin client of server i.
 func (c *Cluster) Operator(i int) *client.Client {
-	return client.NewWithTransport("test", apiTransport{APIOf(c.Servers[i])})
+	return APIOf(c.Servers[i]).Client()
 }
 
 // Hide makes server i answer "unsupported" to its peers' calls whose path ends in route, until it restarts.
@@ -144,7 +146,7 @@ func (c *Cluster) PutDay(volume, day, snapshot string) {
 	cl.Write(0, []byte(day))
 	cl.Leave()
 	cl.Close()
-	c.Must(c.Operator(0).Bookmark(c.T.Context(), volume, client.BookmarkRequest{Name: snapshot}))
+	c.Must(c.Operator(0).Snapshot(c.T.Context(), volume, client.SnapshotRequest{Name: snapshot}))
 }
 
 // WantDay fails the test unless the volume on server i begins with the text day, as PutDay writes it.
@@ -199,4 +201,28 @@ func (c *Cluster) AwaitDirectories(which ...int) {
 	for _, i := range which {
 		c.Await(i, "counts toward a majority", func(client.VolumeStatus) bool { return c.Servers[i].Directory().Merged() })
 	}
+}
+
+// WantNobodyLetIn fails the test unless server i refuses a client, as it must while a rollback is half done.
+func (c *Cluster) WantNobodyLetIn(i int) {
+	c.T.Helper()
+	if conn, err := c.Vol(i).Connect(c.T.Context(), volume.ClientInfo{Identity: "db1"}); !errors.Is(err, volume.ErrAborted) {
+		c.T.Errorf("server %s lets a client in to a mixture: %v", c.Addrs[i].ID, err)
+		if err == nil {
+			conn.Close()
+		}
+	}
+}
+
+// LogsByName returns the logs of a journal, and an error if any is damaged.
+func LogsByName(j *journal.Journal) (map[string]*journal.Log, error) {
+	list, err := datadir.NamedLogs(j)
+	logs := map[string]*journal.Log{}
+	for _, n := range list {
+		if n.Err != nil {
+			return nil, n.Err
+		}
+		logs[n.Name] = n.Log
+	}
+	return logs, err
 }

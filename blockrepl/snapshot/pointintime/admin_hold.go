@@ -2,12 +2,12 @@ package pointintime
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
@@ -21,11 +21,11 @@ func HoldsAsAdmin(ctx context.Context) bool {
 }
 
 // CheckAdminHolds refuses an operator if an admin holds one of these snapshots of a volume.
-func CheckAdminHolds(ctx context.Context, volume string, list ...client.Bookmark) error {
-	i := slices.IndexFunc(list, func(b client.Bookmark) bool { return b.AdminHeld })
+func CheckAdminHolds(ctx context.Context, volume string, list ...client.Snapshot) error {
+	i := slices.IndexFunc(list, func(b client.Snapshot) bool { return b.AdminHeld })
 	if i < 0 || HoldsAsAdmin(ctx) {
 		return nil
 	}
-	return fault.Because(client.CauseHeld, fmt.Errorf("%w: an admin holds snapshot %s of %s; have an admin type: blockrepl snapshot release %[3]s@%[2]s",
-		replica.ErrRefused, list[i].Name, volume))
+	return fault.Because(client.CauseHeld, finding.Errorf("%w: an admin holds snapshot %s of %s; have an admin type: %v",
+		replica.ErrRefused, list[i].Name, volume, finding.Run("snapshot release", volume+"@"+list[i].Name)))
 }

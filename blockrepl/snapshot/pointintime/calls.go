@@ -15,7 +15,7 @@ import (
 
 // The routes on which a volume's servers call each other. ServeList serves ListRoute, and so on.
 var (
-	ListRoute    = relay.Route[ListQuery, client.BookmarkList]{Path: "GET /v1/volumes/{name}/bookmarks?own"}
+	ListRoute    = relay.Route[ListQuery, client.VolumeSnapshots]{Path: "GET /v1/volumes/{name}/bookmarks?own"}
 	ReadRoute    = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past"}
 	ZeroesRoute  = relay.Route[Range, int64]{Path: "GET /v1/volumes/{name}/zeroes"}
 	ChangesRoute = relay.Route[ChangesQuery, ChangesAnswer]{Path: "GET /v1/volumes/{name}/changes", Parameter: "q"}
@@ -46,17 +46,14 @@ func (r Range) check(limit int64) error {
 }
 
 // ServeList returns this server's snapshots.
-func (t *Service) ServeList(ctx context.Context, q ListQuery) (list client.BookmarkList, err error) {
+func (t *Service) ServeList(ctx context.Context, q ListQuery) (list client.VolumeSnapshots, err error) {
 	at, err := t.ParseMoment(q.At)
 	if err != nil {
 		return list, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, snapshotsWait/2)
 	defer cancel()
-	_ = t.o.Applier.Reach(ctx, record.Seq(q.After)) // only briefly, since this server may be far behind
-	list = t.OwnSnapshots()
-	t.addOwnMoment(&list, at)
-	return list, nil
+	return t.ownSnapshotsAfter(ctx, record.Seq(q.After), at), nil
 }
 
 // ParseMoment parses the moment of a request for the list. "" is the zero Moment.

@@ -18,8 +18,8 @@ import (
 
 // Changes lists the extents that differ between two moments of a volume. It is safe for concurrent use.
 type Changes struct {
-	From client.Bookmark
-	To   client.Bookmark // has no name if From is compared with the current content
+	From client.Snapshot
+	To   client.Snapshot // has no name if From is compared with the current content
 	t    *Service
 	at   record.ServerID // the server to query
 	view *snapshot.View  // the local view of From; opened on demand if nil
@@ -34,7 +34,7 @@ func (t *Service) Changes(ctx context.Context, from, to string) (*Changes, error
 	c := &Changes{t: t}
 	below, above, err := t.snapshotsAround(ctx, from)
 	if err == nil && to != "" {
-		var low, high client.Bookmark
+		var low, high client.Snapshot
 		if low, high, err = t.snapshotsAround(ctx, to); low.Seq < below.Seq {
 			below = low
 		}
@@ -42,7 +42,7 @@ func (t *Service) Changes(ctx context.Context, from, to string) (*Changes, error
 			above = high
 		}
 	} else {
-		above = client.Bookmark{}
+		above = client.Snapshot{}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", relay.ErrNotFound, err)
@@ -63,8 +63,8 @@ func (t *Service) Changes(ctx context.Context, from, to string) (*Changes, error
 
 // snapshotsAround returns the nearest snapshots before and after at, which is a client.Moment or a snapshot's name. For
 // a name, both results are that snapshot.
-func (t *Service) snapshotsAround(ctx context.Context, at string) (below, above client.Bookmark, err error) {
-	if client.ValidBookmark(at) {
+func (t *Service) snapshotsAround(ctx context.Context, at string) (below, above client.Snapshot, err error) {
+	if client.ValidSnapshot(at) {
 		list := t.AllSnapshots(ctx)
 		below, err = list.Find(at, t.Now())
 		return below, below, t.explainIfStale(ctx, &list, at, err)

@@ -42,11 +42,11 @@ type RemovedAnswer struct {
 func (t *Service) diffFromRemoved(ctx context.Context, from, to string, off int64) (r client.DiffReport, err error) {
 	name, number, _ := strings.Cut(from, "@")
 	seq, err := strconv.ParseUint(number, 10, 64)
-	if err != nil || !client.ValidBookmark(name) || !client.ValidBookmark(to) {
+	if err != nil || !client.ValidSnapshot(name) || !client.ValidSnapshot(to) {
 		return r, fmt.Errorf("%w: want a removed snapshot as NAME@NUMBER and the name of a later snapshot, not %q and %q", relay.ErrBadRequest, from, to)
 	}
 	later, _, err := t.snapshotsAround(ctx, to)
-	if errors.Is(err, client.ErrNoBookmark) {
+	if errors.Is(err, client.ErrNoSnapshot) {
 		return r, fmt.Errorf("%w: %w", relay.ErrNotFound, err)
 	} else if err != nil {
 		return r, err
@@ -55,7 +55,7 @@ func (t *Service) diffFromRemoved(ctx context.Context, from, to string, off int6
 		return r, fmt.Errorf("%w: snapshot %s is older than %s", relay.ErrBadRequest, to, from)
 	}
 	page, err := t.askSinceRemoved(ctx, later.Servers, RemovedQuery{From: name, FromSeq: record.Seq(seq), To: to, ToSeq: record.Seq(later.Seq), Off: off})
-	r = client.DiffReport{Volume: t.v.Name(), From: client.Bookmark{Name: name, Seq: seq, Servers: []string{}}, To: later, Extents: []client.DifferentExtent{}}
+	r = client.DiffReport{Volume: t.v.Name(), From: client.Snapshot{Name: name, Seq: seq, Servers: []string{}}, To: later, Extents: []client.DifferentExtent{}}
 	return withPage(r, page.Extents, page.Next), err
 }
 
@@ -69,9 +69,7 @@ func (t *Service) askSinceRemoved(ctx context.Context, servers []string, q Remov
 			return ChangesAnswer{}, err
 		}
 		a, err := RemovedRoute.On(t.v.Name(), t.v.UUID()).Call(ctx, t.o.Relay, id, q)
-		switch _, unsupported := errors.AsType[*relay.UnsupportedError](err); {
-		case unsupported:
-			reasons = append(reasons, "server "+server+" runs an older release")
+		switch {
 		case err != nil:
 			failed = cmp.Or(failed, fmt.Errorf("ask server %s what has changed since %s: %w", server, q.From, err))
 		case a.Unknown != "":

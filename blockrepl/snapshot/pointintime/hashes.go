@@ -1,12 +1,12 @@
 package pointintime
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -37,8 +37,7 @@ func hashesOf(p []byte) (hashes []byte) {
 	return hashes
 }
 
-// Differing returns the blocks in which p differs from the old content at off, in ascending order. p has at most 4 MiB. A
-// server of 0.4.0 cannot answer.
+// Differing returns the blocks in which p differs from the old content at off, in ascending order. p has at most 4 MiB.
 func (l *Reader) Differing(ctx context.Context, p []byte, off int64) (blocks []record.Extent, err error) {
 	theirs, err := askRange(ctx, l, l.from, HashesRoute, off, int64(len(p)))
 	if err != nil {
@@ -48,12 +47,10 @@ func (l *Reader) Differing(ctx context.Context, p []byte, off int64) (blocks []r
 	if len(theirs) != len(ours) {
 		return nil, fmt.Errorf("server %v returned %d bytes of hashes of %s instead of %d", l.from, len(theirs), l.volumeName(), len(ours))
 	}
-	end := off + int64(len(p))
-	for at := 0; at < len(ours); at += sha256.Size {
-		if !bytes.Equal(ours[at:at+sha256.Size], theirs[at:at+sha256.Size]) {
-			blocks = append(blocks, record.Extent{Lo: off, Hi: min(off+image.BlockBytes, end)})
+	for x, same := range blockrun.Equal(ours, theirs, 0, sha256.Size) {
+		if lo, hi := x.Lo/sha256.Size*image.BlockBytes, x.Hi/sha256.Size*image.BlockBytes; !same {
+			blocks = append(blocks, record.Extent{Lo: off + lo, Hi: off + min(hi, int64(len(p)))})
 		}
-		off += image.BlockBytes
 	}
 	return blocks, nil
 }

@@ -9,36 +9,47 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a request for the state at a time or number. Does: finds the latest readable state up to then:
-// a snapshot, or a snapshot plus retained records. Goes to: read.go.
+// Comes from: a request for the state at a time or number. Does: finds exactly that state: a snapshot, or a snapshot
+// plus retained records. Goes to: read.go.
 
-// addOwnMoment sets list.Moment to the latest state between snapshots, at or before m, that this server can read. If m
-// is a time and the records around it are dated out of order, it sets list.Disorder instead. It sets neither if a
-// snapshot is as close or m is zero.
-func (t *Service) addOwnMoment(list *client.BookmarkList, m client.Moment) {
-	defer t.o.Store.PinLogs()()
+// addOwnMoment sets list.Reached to the record number that m means, if this server can tell. It sets list.Moment to that
+// state if it lies between snapshots, and this server can read it. If m is a time and the records around it are dated out
+// of order, it sets list.Disorder instead.
+func (t *Service) addOwnMoment(list *client.VolumeSnapshots, m client.Moment) {
 	log := t.v.Journal()
 	if m == (client.Moment{}) || log == nil || t.o.Store == nil || t.v.State().Witness {
 		return
 	}
+	defer t.o.Store.PinLogs()()
 	marks := t.Snapshots()
-	seq := max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq)) // seq may not be applied yet; LookAt waits for that
+	last := t.lastRecord()
 	if m.Seq != 0 {
-		t.addState(list, log, marks, min(seq, record.Seq(m.Seq)))
+		t.addState(list, log, marks, min(last, record.Seq(m.Seq)))
 		return
 	}
-	switch seq, err := numberAt(log, t.sinceRestore(marks), seq, m.Time, t.o.Wall()); {
+	switch seq, err := numberAt(log, t.sinceRestore(marks), last, m.Time, t.o.Wall()); {
 	case errors.Is(err, stamps.ErrOutOfOrder):
 		list.Disorder = err.Error()
-	case err == nil: // otherwise the records were just trimmed, or are damaged
-		t.addState(list, log, marks, seq)
+	case err != nil: // the records were just trimmed, or are damaged
+	case seq == last, seq+1 >= log.First(), slices.ContainsFunc(marks, func(b snapshot.Snapshot) bool { return b.Seq == seq+1 }):
+		t.addState(list, log, marks, seq) // the next record is known to be later
 	}
+}
+
+// lastRecord returns the number of the newest state that this server has. It may not be applied yet; LookAt waits for that.
+func (t *Service) lastRecord() record.Seq {
+	log := t.v.Journal()
+	if log == nil || t.o.Store == nil {
+		return 0
+	}
+	return max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq))
 }
 
 // sinceRestore returns list from the last snapshot on that a restore has brought back. Such snapshots have their
@@ -51,7 +62,7 @@ func (t *Service) sinceRestore(list []snapshot.Snapshot) []snapshot.Snapshot {
 }
 
 // stateAfter returns the state after record seq, or nil if that is a snapshot or this server cannot read it.
-func (t *Service) stateAfter(log *journal.Log, list []snapshot.Snapshot, seq record.Seq) *client.Bookmark {
+func (t *Service) stateAfter(log *journal.Log, list []snapshot.Snapshot, seq record.Seq) *client.Snapshot {
 	i := len(list) - 1
 	for i >= 0 && list[i].Seq > seq {
 		i--
@@ -78,15 +89,15 @@ func (t *Service) stateAfter(log *journal.Log, list []snapshot.Snapshot, seq rec
 			return nil
 		}
 	}
-	return &client.Bookmark{Name: strconv.FormatUint(uint64(h.Seq), 10), Seq: uint64(h.Seq), Time: time.Unix(0, h.Time).UTC(),
+	return &client.Snapshot{Name: strconv.FormatUint(uint64(h.Seq), 10), Seq: uint64(h.Seq), Time: time.Unix(0, h.Time).UTC(),
 		SizeBytes: size, Servers: []string{t.o.Self.String()}}
 }
 
 // FindMoment resolves at, which is a snapshot's name, a time or a record number. found is the named snapshot, or the
-// latest state up to that moment that any server can read. below is the last snapshot at or before found.
-func (t *Service) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
+// state at that moment. below is the last snapshot at or before found. If no server has that state, the error is ErrNotKept.
+func (t *Service) FindMoment(ctx context.Context, at string) (found, below client.Snapshot, err error) {
 	var m client.Moment
-	if !client.ValidBookmark(at) {
+	if !client.ValidSnapshot(at) {
 		if m, err = client.ParseMoment(at, t.Now()); err != nil {
 			return found, below, err
 		}
@@ -103,10 +114,38 @@ func (t *Service) FindMoment(ctx context.Context, at string) (found, below clien
 	} else {
 		below, _, err = around(&list, m, t.o.Wall())
 	}
-	if err == nil && list.Moment != nil && list.Moment.Seq > below.Seq {
-		return *list.Moment, below, nil
+	if err != nil || m == (client.Moment{}) {
+		return below, below, t.explainIfStale(ctx, &list, at, err)
 	}
-	return below, below, t.explainIfStale(ctx, &list, at, err)
+	found = below
+	if list.Moment != nil && list.Moment.Seq > below.Seq {
+		found = *list.Moment
+	}
+	switch {
+	case isOwnMoment(&found, m):
+	case found.Seq >= uint64(t.lastRecord()) && t.IsStale(ctx, &list): // the volume may have gone on elsewhere
+		err = t.staleError(&list, at)
+	case found.Name == writers.ConsistentSnapshot && m.Seq == 0: // a standby is between two states, and this is the one before
+	case found.Seq < list.Reached, list.Reached == 0 && list.Moment == nil:
+		err = fmt.Errorf("the state of volume %s at %s is %w; the last snapshot before it is %[1]s@%[4]s, of %[5]s, so name that if it will do",
+			list.Volume, describe(m), ErrNotKept, below.Name, client.FormatTime(below.Time))
+	}
+	return found, below, err
+}
+
+// ErrNotKept means that a moment lies between snapshots, and that no server has the records that lead to it.
+var ErrNotKept = errors.New("not kept")
+
+// isOwnMoment reports whether m is the number of the state b, or its time, if only as printed in whole seconds.
+func isOwnMoment(b *client.Snapshot, m client.Moment) bool {
+	return b.Seq == m.Seq || m.Seq == 0 && (b.Time.Equal(m.Time) || b.Time.Truncate(time.Second).Equal(m.Time))
+}
+
+func describe(m client.Moment) string {
+	if m.Seq != 0 {
+		return "number " + m.String()
+	}
+	return client.FormatTime(m.Time)
 }
 
 // Now returns the cluster's time in this server's zone, which is how the server reads a client.Moment.

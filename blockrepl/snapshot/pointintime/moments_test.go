@@ -2,7 +2,9 @@ package pointintime_test
 
 import (
 	"bytes"
+	"errors"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -104,7 +106,14 @@ func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 		c.AwaitHealthy(0, 1, 2)
 		for i := range 3 {
 			c.Await(i, "trimmed", func(client.VolumeStatus) bool { return uint64(c.Vol(i).Journal().First()) > noon.seq+1 })
-			wantMoment(c, i, strconv.FormatUint(states[7].seq, 10), &noon, "noon")
+		}
+		for i := range 3 {
+			wantMoment(c, i, strconv.FormatUint(noon.seq, 10), &noon, "noon")
+			for _, at := range []string{strconv.FormatUint(states[7].seq, 10), states[7].since.Format(time.RFC3339Nano)} {
+				if _, err := c.Vol(i).PointInTime().LookBack(t.Context(), at); !errors.Is(err, pointintime.ErrNotKept) || !strings.Contains(err.Error(), "@noon") {
+					t.Errorf("a moment whose records are gone: got %v, want a refusal that names the snapshot", err)
+				}
+			}
 		}
 	})
 }

@@ -23,7 +23,7 @@ import (
 
 // Reader reads a volume as it was at a snapshot, or between two. It is safe for concurrent use.
 type Reader struct {
-	client.Bookmark
+	client.Snapshot
 	self   record.ServerID
 	peers  *relay.Relay
 	id     record.VolumeID
@@ -36,8 +36,7 @@ type Reader struct {
 	zero atomic.Bool
 }
 
-// openTriesMax bounds the attempts to open a moment whose records are being trimmed concurrently. The last
-// attempt falls back to the preceding snapshot.
+// openTriesMax bounds the attempts to open a moment whose records are being trimmed concurrently.
 const openTriesMax = 3
 
 // LookBack opens an earlier state of the volume for reading. at is a snapshot's name, a time or a record number, as for
@@ -48,19 +47,16 @@ func (t *Service) LookBack(ctx context.Context, at string) (*Reader, error) {
 		if err != nil {
 			return nil, err
 		}
-		if try == openTriesMax {
-			found = below
-		}
 		l, err := t.OpenSnapshot(ctx, found)
-		if err == nil || found.Seq == below.Seq || ctx.Err() != nil {
+		if err == nil || found.Seq == below.Seq || try == openTriesMax || ctx.Err() != nil {
 			return l, err
 		}
 	}
 }
 
 // OpenSnapshot opens b on the first of b.Servers that can read it, preferring this server.
-func (t *Service) OpenSnapshot(ctx context.Context, b client.Bookmark) (*Reader, error) {
-	l := &Reader{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
+func (t *Service) OpenSnapshot(ctx context.Context, b client.Snapshot) (*Reader, error) {
+	l := &Reader{Snapshot: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
 	return l, l.open(ctx, func() (err error) {
 		l.view, err = t.LookAt(ctx, record.Seq(b.Seq))
 		return err
@@ -69,8 +65,8 @@ func (t *Service) OpenSnapshot(ctx context.Context, b client.Bookmark) (*Reader,
 
 // BorrowSnapshot is like OpenSnapshot, but a local view stays cached after Close. It suits a series of short
 // requests.
-func (t *Service) BorrowSnapshot(ctx context.Context, b client.Bookmark) (*Reader, error) {
-	l := &Reader{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
+func (t *Service) BorrowSnapshot(ctx context.Context, b client.Snapshot) (*Reader, error) {
+	l := &Reader{Snapshot: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
 	return l, l.open(ctx, func() error {
 		_, err := l.localView(ctx)
 		return err
@@ -78,8 +74,8 @@ func (t *Service) BorrowSnapshot(ctx context.Context, b client.Bookmark) (*Reade
 }
 
 // OpenRemote opens b from a peer, on a server that does not have the volume.
-func OpenRemote(ctx context.Context, self record.ServerID, peers *relay.Relay, volume string, id record.VolumeID, b client.Bookmark) (*Reader, error) {
-	l := &Reader{Bookmark: b, self: self, peers: peers, id: id, volume: volume}
+func OpenRemote(ctx context.Context, self record.ServerID, peers *relay.Relay, volume string, id record.VolumeID, b client.Snapshot) (*Reader, error) {
+	l := &Reader{Snapshot: b, self: self, peers: peers, id: id, volume: volume}
 	return l, l.open(ctx, nil)
 }
 
@@ -188,7 +184,7 @@ func (l *Reader) Zeroes(ctx context.Context, off, end int64) (n int64, err error
 // Changed yields, in ascending order, the extents that were written between l's state and the last committed record.
 // Some may hold the same data as before. Space added by a resize is left out. This server must have the volume.
 func (l *Reader) Changed(ctx context.Context) iter.Seq2[record.Extent, error] {
-	c := Changes{t: l.t, at: l.from, From: l.Bookmark, view: l.view}
+	c := Changes{t: l.t, at: l.from, From: l.Snapshot, view: l.view}
 	reach := uint64(l.t.v.State().Committed)
 	return func(yield func(record.Extent, error) bool) {
 		for next, more := int64(0), true; more; more = next != 0 {

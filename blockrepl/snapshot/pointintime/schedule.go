@@ -50,12 +50,12 @@ func (t *Service) NoteSettings(s roster.Settings) {
 }
 
 // noteSchedule sets the Schedule field of each snapshot in list that the schedule will remove some day.
-func (t *Service) noteSchedule(list *client.BookmarkList) {
+func (t *Service) noteSchedule(list *client.VolumeSnapshots) {
 	plan := t.scheduler.plan.Load()
 	if plan == nil {
 		return
 	}
-	for _, part := range [][]client.Bookmark{list.Bookmarks, list.Missing} {
+	for _, part := range [][]client.Snapshot{list.Snapshots, list.Missing} {
 		for i := range part {
 			part[i].Schedule = plan.Removing(part[i].Name)
 		}
@@ -144,8 +144,8 @@ func (t *Service) removeSurplus(ctx context.Context, plan schedule.Plan, list []
 
 // scheduled converts a list for package schedule. It takes the snapshots of all copies, because this server may lack
 // some, and includes the lost ones.
-func scheduled(all client.BookmarkList) (list []schedule.Snapshot) {
-	for _, b := range WithMissing(all).Bookmarks {
+func scheduled(all client.VolumeSnapshots) (list []schedule.Snapshot) {
+	for _, b := range WithMissing(all).Snapshots {
 		if b.Lost || len(b.Servers) > 0 { // a snapshot that only a silent server may have counts again when that server returns
 			list = append(list, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held, Lost: b.Lost})
 		}

@@ -35,7 +35,7 @@ func TestScheduleOutlivesRestartsAndFailovers(t *testing.T) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		c.Snapshot(0, "mine")
-		c.Must(c.Operator(0).Set(t.Context(), c.Volume.Name, client.SetRequest{Bookmarks: new("hourly:2")}))
+		c.Must(c.Operator(0).Set(t.Context(), c.Volume.Name, client.SetRequest{Snapshots: new("hourly:2")}))
 		time.Sleep(5 * time.Second)
 		wantSnapshots(t, c, "mine", "hourly.20000101-00")
 
@@ -54,14 +54,14 @@ func TestHoldReachesAllCopiesAndOutlivesARestart(t *testing.T) {
 	servertest.InBubble(t, 3, servertest.Patient, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
-		for _, q := range []client.BookmarkRequest{
+		for _, q := range []client.SnapshotRequest{
 			{Name: "held", Hold: true}, {Name: "released", Hold: true}, {Name: "later"}, {Name: "plain"}, {Name: "csi-snapshot"},
 			{Name: "released", Existing: true}, {Name: "later", Existing: true, Hold: true},
 		} {
-			c.Must(c.Operator(1).Bookmark(t.Context(), c.Volume.Name, q))
+			c.Must(c.Operator(1).Snapshot(t.Context(), c.Volume.Name, q))
 		}
-		for _, q := range []client.BookmarkRequest{{Name: "csi-snapshot", Existing: true}, {Name: "missing", Existing: true, Hold: true}} {
-			if _, err := c.Operator(1).Bookmark(t.Context(), c.Volume.Name, q); err == nil {
+		for _, q := range []client.SnapshotRequest{{Name: "csi-snapshot", Existing: true}, {Name: "missing", Existing: true, Hold: true}} {
+			if _, err := c.Operator(1).Snapshot(t.Context(), c.Volume.Name, q); err == nil {
 				t.Errorf("%+v is accepted", q)
 			}
 		}
@@ -80,33 +80,33 @@ func TestHoldReachesAllCopiesAndOutlivesARestart(t *testing.T) {
 	})
 }
 
-func TestOnlyACommandThatNamesItRemovesAHeldSnapshot(t *testing.T) {
+func TestHeldSnapshotStaysUntilItIsReleased(t *testing.T) {
 	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
-		do := func(q client.BookmarkRequest) error {
-			_, err := c.Operator(1).Bookmark(t.Context(), c.Volume.Name, q)
+		do := func(q client.SnapshotRequest) error {
+			_, err := c.Operator(1).Snapshot(t.Context(), c.Volume.Name, q)
 			return err
 		}
-		c.Must(nil, errors.Join(do(client.BookmarkRequest{Name: "monday", KeepSeconds: 5}), do(client.BookmarkRequest{Name: "monday", Existing: true, Hold: true})))
+		c.Must(nil, errors.Join(do(client.SnapshotRequest{Name: "monday", KeepSeconds: 5}), do(client.SnapshotRequest{Name: "monday", Existing: true, Hold: true})))
 		time.Sleep(15 * time.Second)
-		if err := do(client.BookmarkRequest{Name: "monday", Remove: true, UnlessHeld: true}); err == nil || !strings.Contains(err.Error(), "snapshot release vol0@monday") {
+		if err := do(client.SnapshotRequest{Name: "monday", Remove: true}); err == nil || !strings.Contains(err.Error(), "snapshot release vol0@monday") {
 			t.Errorf("the removal of a held snapshot: %v", err)
 		}
 		wantSnapshots(t, c, "monday")
 
-		want := []string{"monday"}
-		c.Must(nil, do(client.BookmarkRequest{Name: "monday", Remove: true}))
+		c.Must(nil, do(client.SnapshotRequest{Name: "monday", Existing: true})) // it has expired meanwhile
+		var want []string
 		for i := range 20 { // more than the log lets pass of one topic
 			want = append(want, fmt.Sprint("b", i))
-			c.Must(nil, errors.Join(do(client.BookmarkRequest{Name: want[i+1]}), do(client.BookmarkRequest{Name: want[i+1], Remove: true, UnlessHeld: true})))
+			c.Must(nil, errors.Join(do(client.SnapshotRequest{Name: want[i]}), do(client.SnapshotRequest{Name: want[i], Remove: true})))
 		}
 		time.Sleep(time.Second)
 		wantSnapshots(t, c)
 		events, _, err := c.Operator(2).ReadEvents(client.EventQuery{}).Next(t.Context())
 		var got []string
 		for _, e := range events {
-			if e.Kind == client.EventBookmarkRemoved {
+			if e.Kind == client.EventSnapshotRemoved {
 				got = append(got, e.Args["bookmark"])
 			}
 		}
@@ -117,11 +117,11 @@ func TestOnlyACommandThatNamesItRemovesAHeldSnapshot(t *testing.T) {
 }
 
 func TestOnlyNamedSnapshotsCountForTheLimit(t *testing.T) {
-	list := client.BookmarkList{Bookmarks: make([]client.Bookmark, snapshot.NamedMax-1), Missing: []client.Bookmark{{}}}
+	list := client.VolumeSnapshots{Snapshots: make([]client.Snapshot, snapshot.NamedMax-1), Missing: []client.Snapshot{{}}}
 	if pointintime.CheckRoom(list) == nil {
 		t.Error("a further snapshot is accepted")
 	}
-	list.Bookmarks[0].Automatic = true
+	list.Snapshots[0].Automatic = true
 	if err := pointintime.CheckRoom(list); err != nil {
 		t.Error(err)
 	}
@@ -133,14 +133,14 @@ func TestFullListRefusesCommandsButTheScheduleContinues(t *testing.T) {
 		c.Start(0)
 		c.AwaitHealthy(0)
 		op := c.Operator(0)
-		c.Must(op.Set(t.Context(), c.Volume.Name, client.SetRequest{Bookmarks: new("hourly:1")}))
+		c.Must(op.Set(t.Context(), c.Volume.Name, client.SetRequest{Snapshots: new("hourly:1")}))
 		time.Sleep(5 * time.Second)
 		for i := range snapshot.NamedMax - 1 {
 			c.Snapshot(0, fmt.Sprint("b", i))
 		}
-		_, one := op.Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "more"})
-		_, group := op.GroupBookmark(t.Context(), client.GroupBookmarkRequest{Volumes: []string{c.Volume.Name}, Name: "more"})
-		_, rollback := op.Rollback(t.Context(), c.Volume.Name, client.RollbackRequest{To: "b5", Force: true})
+		_, one := op.Snapshot(t.Context(), c.Volume.Name, client.SnapshotRequest{Name: "more"})
+		_, group := op.GroupSnapshot(t.Context(), client.GroupSnapshotRequest{Volumes: []string{c.Volume.Name}, Name: "more"})
+		_, rollback := op.Rollback(t.Context(), c.Volume.Name, client.RollbackRequest{To: "b5", IgnoreSpace: true, Disconnect: true})
 		for _, err := range []error{one, group, rollback} {
 			if err == nil || !strings.Contains(err.Error(), "has 1024 snapshots") {
 				t.Errorf("a further snapshot: %v", err)

@@ -46,10 +46,10 @@ type Volume interface {
 	Command(context.Context, func(id uint64) replica.Event) (replica.Result, error)
 	// Describe adds facts about this server to a list of snapshots: its connected and recently disconnected clients,
 	// its uptime, and whether a scrub has found its copy suspect.
-	Describe(*client.BookmarkList)
+	Describe(*client.VolumeSnapshots)
 	// Present returns the volume's current state. Like a read, it first waits until this server has every write that
 	// completed before the call.
-	Present(context.Context) (client.Bookmark, error)
+	Present(context.Context) (client.Snapshot, error)
 	// ChangesAfter opens the list of the blocks that have changed after the record of this copy with that number. The
 	// caller closes the view.
 	ChangesAfter(record.Seq) (*changes.View, error)
@@ -76,10 +76,11 @@ type Volume interface {
 // this server's role.
 type State struct {
 	Committed record.Seq
-	Mixed     record.Seq // the record number up to which a resync has left the image inconsistent, or 0
-	Size      int64      // in bytes
-	Leads     bool       // this server is the master and holds the lease
-	Witness   bool       // this server is a witness and gets no records; if it was a copy before, it may still have a Store
+	Mixed     record.Seq     // the record number up to which a resync has left the image inconsistent, or 0
+	Size      int64          // in bytes
+	Leads     bool           // this server is the master and holds the lease
+	Witness   bool           // this server is a witness and gets no records; if it was a copy before, it may still have a Store
+	Roster    *roster.Roster // must not be changed
 }
 
 // Options configures a Service.

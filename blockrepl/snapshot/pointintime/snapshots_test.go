@@ -137,7 +137,7 @@ func offline(c *servertest.Cluster, i int, do func(*journal.Log)) {
 	if err != nil {
 		c.T.Fatal(err)
 	}
-	logs, err := logsByName(j)
+	logs, err := servertest.LogsByName(j)
 	if err != nil {
 		c.T.Fatal(err)
 	}

@@ -35,7 +35,7 @@ func withFreeSpace(t *testing.T, test func(t *testing.T, c *servertest.Cluster, 
 	})
 }
 
-func TestSnapshotThatTakesNothingOutlastsAFullDisk(t *testing.T) {
+func TestFullDiskKeepsTheSnapshotsAndRefusesANewOne(t *testing.T) {
 	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
 		r, cl := servertest.Seeded(t), c.Connect(0, "db1")
 		cl.Write(0, servertest.Noise(r, mib))
@@ -51,9 +51,15 @@ func TestSnapshotThatTakesNothingOutlastsAFullDisk(t *testing.T) {
 		free.Store(30 * mib)
 		time.Sleep(time.Minute)
 		for i := range 2 {
-			if list := c.Vol(i).PointInTime().Snapshots(); len(list) != 1 || list[0].Name != "tiny" {
-				t.Errorf("server %d has the snapshots %+v, want tiny", i, list)
+			if list := c.Vol(i).PointInTime().Snapshots(); len(list) != 2 {
+				t.Errorf("server %d has the snapshots %+v, want both", i, list)
 			}
+		}
+		for _, dryRun := range []bool{true, false} {
+			c.WantCause(client.CauseNoSpace)(c.Operator(1).Snapshot(t.Context(), c.Volume.Name, client.SnapshotRequest{Name: "new", Hold: true, DryRun: dryRun}))
+		}
+		if _, err := c.Operator(1).GroupSnapshot(t.Context(), client.GroupSnapshotRequest{Volumes: []string{c.Volume.Name}, Name: "new"}); !client.IsRefusal(err) {
+			t.Errorf("a group snapshot gives %v", err)
 		}
 	})
 }
@@ -65,7 +71,7 @@ func TestRemovingAHeldSnapshotEndsTheWaitForItsSpace(t *testing.T) {
 		for off := int64(0); off < 8*mib; off += mib {
 			cl.Write(off, servertest.Noise(r, mib))
 		}
-		c.Must(c.Operator(0).Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "held", Hold: true}))
+		c.Must(c.Operator(0).Snapshot(t.Context(), c.Volume.Name, client.SnapshotRequest{Name: "pve-held"}))
 		free.Store(3 * mib)
 		time.Sleep(time.Second)
 		c.Must(nil, cl.Change(volume.OpTrim, 0, nil, c.Volume.Size))
@@ -73,7 +79,7 @@ func TestRemovingAHeldSnapshotEndsTheWaitForItsSpace(t *testing.T) {
 		if st := c.Status(0); st.Applied == st.Committed || len(c.Vol(0).PointInTime().Snapshots()) != 1 {
 			t.Fatalf("the trim did not wait for the held snapshot: %+v", st)
 		}
-		c.Must(c.Operator(1).Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "held", Remove: true}))
+		c.Must(c.Operator(1).Snapshot(t.Context(), c.Volume.Name, client.SnapshotRequest{Name: "pve-held", Remove: true, AsPlatform: true}))
 		time.Sleep(time.Second)
 		if st := c.Status(0); st.Applied != st.Committed {
 			t.Errorf("the trim still waits: %+v", st)
@@ -81,18 +87,5 @@ func TestRemovingAHeldSnapshotEndsTheWaitForItsSpace(t *testing.T) {
 		free.Store(50 * mib)
 		c.AwaitHealthy(0, 1)
 		c.WantVolume(make([]byte, c.Volume.Size), 0, 1)
-	})
-}
-
-func TestScheduleExpiresTheSnapshotsThatAFullDiskCost(t *testing.T) {
-	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
-		free.Store(60 * mib)
-		time.Sleep(time.Second)
-		c.Snapshot(0, "hourly.19990101-000000")
-		c.Await(0, "reporting the loss", func(s client.VolumeStatus) bool { return s.Bookmarks != nil && len(s.Bookmarks.Lost) == 1 })
-		free.Store(1 << 40)
-		time.Sleep(5 * time.Second)
-		c.Must(c.Operator(0).Set(t.Context(), c.Volume.Name, client.SetRequest{Bookmarks: new("hourly:1")}))
-		c.AwaitHealthy(0, 1)
 	})
 }

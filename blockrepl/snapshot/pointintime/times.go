@@ -105,7 +105,7 @@ func (s *sample) search(at, now time.Time) (record.Seq, error) {
 
 // around returns the last readable snapshot at or before a moment, and the first at or after it. above is unnamed if
 // there is none yet. list must come from SnapshotsAt for that moment.
-func around(list *client.BookmarkList, m client.Moment, now time.Time) (below, above client.Bookmark, err error) {
+func around(list *client.VolumeSnapshots, m client.Moment, now time.Time) (below, above client.Snapshot, err error) {
 	lo := m.Seq
 	hi := m.Seq
 	if m.Seq == 0 {
@@ -118,20 +118,20 @@ func around(list *client.BookmarkList, m client.Moment, now time.Time) (below, a
 		at = strconv.FormatUint(lo, 10)
 	}
 	below, err = list.Find(at, now)
-	if i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Seq >= hi }); i >= 0 {
-		above = list.Bookmarks[i]
+	if i := slices.IndexFunc(list.Snapshots, func(b client.Snapshot) bool { return b.Seq >= hi }); i >= 0 {
+		above = list.Snapshots[i]
 	}
 	return below, above, err
 }
 
 // placeAmong returns two record numbers between which the time at lies, with no snapshot between them. lo equals hi if
 // at identifies one state exactly.
-func placeAmong(list *client.BookmarkList, at, now time.Time) (lo, hi uint64, err error) {
+func placeAmong(list *client.VolumeSnapshots, at, now time.Time) (lo, hi uint64, err error) {
 	if list.Disorder != "" {
 		return 0, 0, peerError(list.Disorder)
 	}
 	var marks []stamps.Stamp
-	for _, b := range list.Bookmarks {
+	for _, b := range list.Snapshots {
 		marks = append(marks, stamps.Stamp{Seq: b.Seq, Time: b.Time})
 	}
 	span, err := stamps.Place(marks, at, now, client.FormatTime)
@@ -151,7 +151,7 @@ func placeAmong(list *client.BookmarkList, at, now time.Time) (lo, hi uint64, er
 }
 
 // hasExact reports whether the history of some server has every moment from at on.
-func hasExact(list *client.BookmarkList, at time.Time) bool {
+func hasExact(list *client.VolumeSnapshots, at time.Time) bool {
 	for _, h := range list.History {
 		if !h.ExactSince.IsZero() && !h.ExactSince.After(at) {
 			return true

@@ -108,7 +108,7 @@ func TestPrintedTimeOfASnapshotOpensIt(t *testing.T) {
 			cl.Write(0, make([]byte, 512))
 			c.Snapshot(0, name)
 		}
-		for _, b := range line.OwnSnapshots().Bookmarks {
+		for _, b := range line.OwnSnapshots().Snapshots {
 			if got, _, err := line.FindMoment(t.Context(), client.FormatTime(b.Time)); err != nil || got.Name != b.Name {
 				t.Errorf("the time of %s opens %s, %v", b.Name, got.Name, err)
 			}

@@ -59,14 +59,14 @@ func (k *Manager) startFetch(wants []want) {
 	}
 	wants = slices.DeleteFunc(slices.Clone(wants), func(w want) bool { return len(w.sources) == 0 && !w.found })
 	if len(wants) == 0 {
-		k.progress = progress{at: k.progress.at}
+		k.progress = progress{}
 		return
 	}
 	if i := slices.IndexFunc(wants, func(w want) bool { return arriving && w.Seq == a.Seq }); i > 0 {
 		wants = slices.Concat(wants[i:i+1], wants[:i], wants[i+1:])
 	}
 	// A fetch that delays a resync goes before those of other volumes.
-	k.fetching.Offer(len(k.delays), func(ctx context.Context) error { return k.endFetch(k.fetchAll(ctx, wants)) })
+	k.fetching.Offer(k.delayed, func(ctx context.Context) error { return k.endFetch(k.fetchAll(ctx, wants)) })
 }
 
 // endFetch records the outcome of a fetch, sets the pause before the next one, and returns err. failures counts the
@@ -74,7 +74,7 @@ func (k *Manager) startFetch(wants []want) {
 func (k *Manager) endFetch(failures int, err error) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.progress = progress{at: k.progress.at}
+	k.progress = progress{}
 	switch {
 	case err == nil:
 		k.pause.Store(0)
@@ -92,8 +92,6 @@ func (k *Manager) endFetch(failures int, err error) error {
 // fetchAll fetches the wanted snapshots in order, so that each can be stored as a difference from the one before. It
 // stops at a failure, but skips a snapshot that has failed skipAfter times.
 func (k *Manager) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
-	k.fetchRuns.Store(true)
-	defer k.fetchRuns.Store(false)
 	own := &Report{Inventory: k.o.Store.Inventory()}
 	k.attempts.forgetUnknown(own.Inventory)
 	for _, w := range wants {
@@ -120,7 +118,7 @@ func (k *Manager) fetchAll(ctx context.Context, wants []want) (failures int, fir
 		case errors.Is(err, errDroppedAgain):
 			return 0, err
 		default:
-			k.o.Logger.Debug("snapshot is not fetched yet", "bookmark", w.Name, "err", err)
+			k.o.Logger.Debug("snapshot is not fetched yet", "snapshot", w.Name, "err", err)
 			t.failures++
 			if t.failures < skipAfter || ctx.Err() != nil {
 				return t.failures, err
@@ -375,7 +373,7 @@ func (x *fetchAttempt) put(p page, from record.ServerID, compared bool) (err err
 	}
 	x.received.Add(x.arrived)
 	x.arrived = 0
-	x.noteProgress(progress{name: x.want.Name, source: from, done: p.next, total: x.want.Size, at: time.Now()})
+	x.noteProgress(progress{name: x.want.Name, source: from, done: p.next, total: x.want.Size})
 	return nil
 }
 

@@ -46,7 +46,7 @@ func (x *fetchAttempt) fromFound(ctx context.Context) error {
 		return x.compare(ctx, x.o.Self)
 	})
 	if !endsFetch(err) && ctx.Err() == nil && x.tries.failures == 0 {
-		x.o.Logger.Warn("a snapshot cannot be copied from a found image; the server keeps the image, and tries again", "bookmark", x.want.Name, "err", err)
+		x.o.Logger.Warn("a snapshot cannot be copied from a found image; the server keeps the image, and tries again", "snapshot", x.want.Name, "err", err)
 	}
 	return err
 }

@@ -22,7 +22,6 @@ type pollResult struct {
 	roster    *roster.Roster
 	floor     record.Seq // this server had applied no higher record number when the poll began
 	reports   map[record.ServerID]*Report
-	plain     []record.ServerID // the servers whose links lack TLS, and so cannot be asked
 	peers     []replica.PeerStatus
 	exhausted exhausted
 	// unread lists the former copies that may have any snapshot, even one that counts as lost: those that run without
@@ -115,11 +114,11 @@ type want struct {
 	stale    bool // this server is the master, and sends records to none of the sources
 }
 
-// fate says why a wanted snapshot has no source. The zero value means that it has one.
+// fate says where a wanted snapshot is, or why it has no source.
 type fate struct {
+	sole   record.ServerID   // its only source, or zero
 	lost   bool              // every copy answered, and none has the snapshot
 	unsure []record.ServerID // the servers that may have the snapshot, because they did not answer, lag, or may have applied its removal
-	plain  bool              // a server in unsure cannot be asked, because its link lacks TLS
 	former bool              // all servers in unsure are former copies that do not answer
 	beyond bool              // the snapshot is damaged here, and no server that answered can mend it
 }
@@ -137,13 +136,15 @@ func (s *pollResult) wants() (list []want) {
 				w.sources = append(w.sources, s.holderOf(id, b))
 			}
 		}
+		if len(w.sources) == 1 {
+			w.sole = w.sources[0].id
+		}
 		if len(w.sources) > 0 {
 			w.onDamage = s.mayBuildOnDamage(&w)
 			w.stale = s.self == s.roster.Master() && !slices.ContainsFunc(w.sources, s.mayCatchUp)
 		} else {
 			w.beyond = b.Damaged
 			w.unsure = s.unsure(b)
-			w.plain = slices.ContainsFunc(w.unsure, func(id record.ServerID) bool { return slices.Contains(s.plain, id) })
 			w.former = len(w.unsure) > 0 && len(roster.Without(w.unsure, s.absent...)) == 0
 			w.lost = !b.Damaged && len(w.unsure) == 0
 		}
@@ -244,13 +245,17 @@ func (s *pollResult) onlyOn(id record.ServerID, b snapshot.Snapshot) bool {
 }
 
 // lostWithout returns the snapshots that no remaining copy is known to have if server id leaves. If id did not answer,
-// it returns the missing snapshots that id may have.
+// it returns the snapshots that id may have, and that no server which answered has intact.
 func (s *pollResult) lostWithout(id record.ServerID) []snapshot.Snapshot {
 	r := s.reports[id]
 	if r == nil {
-		return slices.DeleteFunc(slices.Clone(s.own().Missing), func(b snapshot.Snapshot) bool { return b.Lost || len(s.holders(b)) > 0 })
+		return slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b snapshot.Snapshot) bool {
+			return b.Lost || slices.ContainsFunc(s.holders(b), func(o record.ServerID) bool { return s.reports[o].has(b, true) })
+		})
 	}
-	return slices.DeleteFunc(slices.Clone(r.Have), func(b snapshot.Snapshot) bool { return !s.onlyOn(id, b) || !s.current(r) && !s.own().lists(b) })
+	return slices.DeleteFunc(slices.Clone(r.Have), func(b snapshot.Snapshot) bool {
+		return !s.onlyOn(id, b) || !s.current(r) && !s.own().lists(b) && !s.own().ListUnknown
+	})
 }
 
 // neededHere returns the snapshots that this former copy has, and that a member lists but no member has intact.

@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -77,7 +75,7 @@ func TestResyncWaitsForTheOnlyIntactContent(t *testing.T) {
 	} {
 		s := draining(words)
 		s.roster.InSync = s.roster.InSync[:2]
-		ev := s.spare(nil, 0)
+		ev := s.spare()
 		if waits := ev.All && !slices.Contains(ev.Except, c); waits != want {
 			t.Errorf("%s: the resync of c waits: %v, want %v", words, waits, want)
 		}
@@ -88,14 +86,14 @@ func TestResyncWaitsForTheOnlyIntactContent(t *testing.T) {
 func TestResyncWaitsForAServerThatMustRedoItsSnapshot(t *testing.T) {
 	s := draining("lacks lacks has")
 	s.roster.InSync, s.reports[c].Applied = s.roster.InSync[:2], monday.Seq-1
-	if ev := s.spare(nil, 0); !ev.All || slices.Contains(ev.Except, c) {
+	if ev := s.spare(); !ev.All || slices.Contains(ev.Except, c) {
 		t.Errorf("got %+v, want the resync of c to wait", ev)
 	}
 }
 
 // Bug: a server that was excluded because it needed a resync got that before the next survey.
 func TestLastHolderIsSparedWhileItIsStillInSync(t *testing.T) {
-	if ev := draining("lacks lacks has").spare(nil, 0); !ev.All || slices.Contains(ev.Except, c) || !slices.Contains(ev.Except, b) {
+	if ev := draining("lacks lacks has").spare(); !ev.All || slices.Contains(ev.Except, c) || !slices.Contains(ev.Except, b) {
 		t.Errorf("got %+v, want only the resync of c to wait", ev)
 	}
 }
@@ -148,18 +146,18 @@ func TestDamagedPageIsRefused(t *testing.T) {
 	}
 }
 
-func TestOnlyOneResyncGivesUpAHeldSnapshot(t *testing.T) {
-	s := draining("lacks has has")
-	s.own().Missing[0].Hold = true
-	s.roster.InSync = s.roster.InSync[:1]
-	s.peers = []replica.PeerStatus{{Server: b, State: health.Probe}, {Server: c, State: health.Probe}}
-	late := delays{b: time.Hour, c: time.Hour}
-	if ev := s.spare(late, time.Hour); !slices.Equal(ev.Except, []record.ServerID{a, b}) {
-		t.Errorf("got %+v, want only the resync of c to wait", ev)
+// Bug: each of two copies was resynced because the other had the snapshot.
+func TestTwoHoldersDoNotRelyOnEachOther(t *testing.T) {
+	if ev := draining("lacks has has").spare(); !ev.All || !slices.Equal(ev.Except, []record.ServerID{a, c}) {
+		t.Errorf("got %+v, want the resync of b to wait", ev)
 	}
-	s.peers[0].State = health.Resync
-	if ev := s.spare(late.after(time.Second, s.peers), time.Hour); slices.Contains(ev.Except, c) {
-		t.Errorf("got %+v, although b is getting the current data", ev)
+}
+
+func TestSilentServerMayBeTheLastWithAnIntactSnapshot(t *testing.T) {
+	for words, want := range map[string]int{"has lacks silent": 0, "lacks has silent": 0, "lacks lacks silent": 1, "damaged damaged silent": 1} {
+		if got := draining(words).lostWithout(c); len(got) != want {
+			t.Errorf("%s: without c, %v are lost, want %d", words, got, want)
+		}
 	}
 }
 
@@ -196,7 +194,7 @@ func TestDamagedFormerCopyStaysUntilAMemberHasTriedIt(t *testing.T) {
 		r := s.reports[b]
 		r.Copies = []record.ServerID{b, c}
 		if len(s.neededHere()) > 0 {
-			t.Error("the copy stays for a member of release 0.5.0")
+			t.Error("the copy stays for a member that lists nothing as untried")
 		}
 		sent, err := json.Marshal(tried.untried(r.Have, []record.ServerID{a}))
 		if err != nil || json.Unmarshal(sent, &r.Untried) != nil || len(s.neededHere()) != needed {

@@ -43,17 +43,13 @@ func (k *Manager) LearnList(resync context.Context) {
 // ListUnknown reports whether this server may lack snapshots without knowing it.
 func (k *Manager) ListUnknown() bool { return k.o.Store != nil && k.o.Store.ListUnknown() }
 
-// askMaster fetches and stores the master's list of snapshots. It does nothing if the link lacks TLS, and so cannot
-// carry snapshots.
+// askMaster fetches and stores the master's list of snapshots.
 func (k *Manager) askMaster(ctx context.Context) error {
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
 		return err
 	}
 	master := own.Epoch.Server
-	if _, plain := k.v.Link(master); plain {
-		return nil
-	}
 	s := k.newPoll(own, &status)
 	r, err := k.reportOf(ctx, master, s.floor)
 	if err != nil {

@@ -8,6 +8,7 @@
 //	learn.go    gives a resync the master's list before it begins
 //	judge.go    decides what to fetch from where, what is lost, and when a move may end; pure
 //	spare.go    decides which resyncs wait for a fetch; pure
+//	admitted.go keeps the volume degraded until a new copy has the snapshots
 //	fetch.go    fetches snapshots
 //	mend.go     takes each unreadable block from a server that can read it
 //	found.go    takes a snapshot that no server has from a found image
@@ -59,14 +60,9 @@ const (
 	// lostAfter is how long a snapshot must be missing on every copy before it counts as lost. In that time, a snapshot
 	// command that no server could carry out removes its snapshot again.
 	lostAfter = time.Second
-	// resyncDelayMax is how long a resync waits for a snapshot fetch that makes no progress, for example for lack of space.
-	// Then the resync starts and the snapshot is given up, unless the snapshot is held and the volume has a second copy.
-	resyncDelayMax = 5 * time.Minute
 	// learnWait is how long a resync waits for the master's list of snapshots. If that fails, a later poll fetches the
 	// list.
 	learnWait = 30 * time.Second
-	// silenceMax is how long a former copy waits for any member of its volume to answer.
-	silenceMax = time.Hour
 
 	// pageBytes is the amount of snapshot data in one answer. It is small because records to the same server queue
 	// behind the answer.
@@ -107,11 +103,10 @@ type Volume interface {
 	Checkpoint() error
 	// Others returns all other servers of the cluster.
 	Others() []record.ServerID
-	// Link reports whether this server has a link to another, and whether that link lacks TLS and so carries no
-	// snapshots.
-	Link(record.ServerID) (linked, plain bool)
-	// FailedOn returns those of servers that answer within wait that their copy of the volume has failed, or waits
-	// for its disk. absent are those that do not answer, although they still belong to the cluster.
+	// CarriesNoSnapshots reports whether the link to a server lacks TLS, and that server's release needs TLS for snapshots.
+	CarriesNoSnapshots(record.ServerID) bool
+	// FailedOn returns those of servers that answer within wait that their copy of the volume has failed, has diverged,
+	// or waits for its disk. absent are those that do not answer, although they still belong to the cluster.
 	FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) (failed, absent []record.ServerID)
 	// Lost tells the operator that a snapshot is lost, because no copy of the volume has its content. It does not
 	// block.
@@ -149,7 +144,6 @@ type Manager struct {
 	idle              atomic.Bool  // no further poll is planned
 	begun             atomic.Bool  // Start was called, and this server has a snapshot store
 	witness           atomic.Bool  // this server has become a witness, and so needs no snapshot
-	fetchRuns         atomic.Bool  // the fetching job has its slot, and is fetching
 	resets            atomic.Uint64
 	roster            roster.Roster // owned by NoteRoster
 	open              openSources
@@ -164,9 +158,7 @@ type Manager struct {
 	heardAt      uint64                   // the value of resets when heard was last cleared
 	missingSince map[record.Seq]time.Time // for each snapshot, since when no copy has had it
 	former       []record.ServerID        // the former copies at the last poll
-	delays       delays
-	alone        time.Duration // for how much of those delays the volume has had only one copy
-	delaysAt     time.Time     // when delays was last updated
+	delayed      int                      // the resyncs that waited for a fetch at the last poll
 
 	attempts attempts // owned by the fetching job
 
@@ -176,7 +168,7 @@ type Manager struct {
 	exhausted   exhausted
 	progress    progress
 	move        moveWait
-	silentSince time.Time // since when this former copy has asked in vain whether it may leave
+	admitted    admissions
 }
 
 // New returns the Manager of v, and adds its jobs.
@@ -228,7 +220,10 @@ func (k *Manager) NoteRoster(r *roster.Roster) {
 	self, _ := r.Member(k.o.Self)
 	k.witness.Store(self.Role == roster.Witness)
 	if r.Epoch != k.roster.Epoch || r.Number != k.roster.Number {
-		k.roster.Epoch, k.roster.Number = r.Epoch, r.Number
+		k.mu.Lock()
+		k.admitted = k.admitted.after(k.o.Self, &k.roster, r)
+		k.mu.Unlock()
+		k.roster = *r
 		k.pollNow()
 	}
 }

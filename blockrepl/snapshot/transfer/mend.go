@@ -89,6 +89,9 @@ func (x *fetchAttempt) mend(ctx context.Context) error {
 	for err == nil && x.a.Next < x.want.Size {
 		var p page
 		if p, err = x.mendedPage(ctx, d, x.a.Next); err == nil {
+			err = d.CheckLost(p.recs)
+		}
+		if err == nil {
 			err = x.put(p, x.want.sources[0].id, false)
 		}
 	}
@@ -111,7 +114,7 @@ func (x *fetchAttempt) checkGain(ctx context.Context, d *snapshot.Delta) error {
 		off = p.next
 		if off > x.tries.checked { // a repeated check is no progress, or it would delay a resync for good
 			x.tries.checked = off
-			x.noteProgress(progress{name: x.want.Name, source: x.want.sources[0].id, total: x.want.Size, at: time.Now()})
+			x.noteProgress(progress{name: x.want.Name, source: x.want.sources[0].id, total: x.want.Size})
 		}
 	}
 	if damaged && !x.salvaged {
@@ -147,7 +150,10 @@ func (x *fetchAttempt) salvage(ctx context.Context, recs []*record.Record, from 
 			recs, x.silent[h.id] = replaceUnreadable(recs, func(e record.Extent) ([]*record.Record, error) { return x.readFrom(ctx, h.id, e) })
 		}
 	}
-	return recs, ctx.Err()
+	if x.own != nil && from != x.o.Self {
+		err = x.own.CheckLost(recs)
+	}
+	return recs, errors.Join(err, ctx.Err())
 }
 
 // readOwn reads the extent e of the damaged local snapshot.

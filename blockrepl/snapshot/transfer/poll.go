@@ -18,7 +18,7 @@ import (
 // servers' reports and adopts their lists. Goes to: judge.go, and with its verdicts to the state machine and fetch.go.
 
 // ReportRoute asks a peer which named snapshots it has. Manager.ServeReport serves it.
-var ReportRoute = relay.Route[ReportQuery, *Report]{Path: "GET /v1/volumes/{name}/inventory"}
+var ReportRoute = relay.Route[ReportQuery, *Report]{Path: "GET /v1/volumes/{name}/inventory", Plain: true}
 
 // ReportQuery asks for a Report. The peer first waits briefly until it has applied record number Reach.
 type ReportQuery struct {
@@ -33,7 +33,7 @@ type Report struct {
 	Copies  []record.ServerID `json:"copies"`         // the members that hold data, in its roster
 	// Resyncing is set while the server's image is being copied. It then has no snapshot, and its list is unreliable.
 	Resyncing bool `json:"resyncing,omitempty"`
-	// ListUnknown is set if the server may lack snapshots that it does not list. Release 0.5.0 never sets it.
+	// ListUnknown is set if the server may lack snapshots that it does not list.
 	ListUnknown bool `json:"list_unknown,omitempty"`
 	// Found lists the named snapshots of the server's found images, for copies that have all lost their lists.
 	Found []snapshot.Snapshot `json:"found,omitempty"`
@@ -42,13 +42,16 @@ type Report struct {
 	// Stuck says why the server cannot fetch what it lacks.
 	Stuck string `json:"stuck,omitempty"`
 	// Untried lists, by the number of each damaged snapshot, the former copies that the server has yet to ask for the
-	// unreadable blocks. Release 0.5.0 sends none, and takes no blocks from a damaged snapshot.
+	// unreadable blocks.
 	Untried map[record.Seq][]record.ServerID `json:"untried,omitempty"`
 }
 
 // ServeReport tells another server which snapshots this server has and lacks. Every snapshot in the report is durable
 // here.
 func (k *Manager) ServeReport(ctx context.Context, q ReportQuery) (*Report, error) {
+	if k.o.Store != nil && k.o.Store.Shelved() {
+		return nil, fmt.Errorf("server %s has the wrong image of %s, and so cannot tell which snapshots it has", k.o.Self, k.v.Name())
+	}
 	wait, cancel := context.WithTimeout(ctx, reachWait)
 	defer cancel()
 	if k.o.Store != nil && k.v.Consistent() {
@@ -90,6 +93,7 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 		k.heard = map[record.ServerID]bool{}
 		k.heardAt = resets
 	}
+	admitted := k.admissions()
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
 		return true
@@ -100,7 +104,7 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 	}
 	s := k.newPoll(own, &status)
 	moves := status.Role == wire.RoleMaster && s.moveEnds()
-	all := moves || own.ListUnknown || k.o.Store.Lacks()
+	all := moves || own.ListUnknown || k.o.Store.Lacks() || len(admitted) > 0 && len(own.Have) > 0
 	k.ask(ctx, s, slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
 		return !all && k.heard[id]
 	}))
@@ -120,6 +124,9 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 		s.unread, s.absent = k.unreadCopies(ctx, s)
 	}
 	k.former = s.formerCopies()
+	incomplete := k.closeAdmissions(s, admitted)
+	// A resync and the end of a move rely on the snapshots here, so a power cut must not take them.
+	durable := k.o.Store.SyncWithin(ctx) == nil
 	wants := s.wants()
 	if status.Serving && s.awaitsDisk() && slices.ContainsFunc(wants, func(w want) bool { return len(w.unsure) > 0 }) {
 		k.pause.Store(min(k.pause.Load(), int64(pauseForDisk/2)))
@@ -127,18 +134,20 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 	wait := moveWait{}
 	if moves {
 		wait = s.moveWait()
-		if wait.why == "" && k.o.Store.SyncWithin(ctx) == nil { // fsync the snapshots first, because this master may itself be the new member
+		if wait.why == "" && durable {
 			k.v.Post(replica.Carried{Epoch: s.roster.Epoch, Number: s.roster.Number})
 		}
 	}
-	k.spare(s)
+	if durable {
+		k.spare(s)
+	}
 	k.note(k.confirmLosses(wants, status.Serving, len(s.unread) > 0), wait)
 	if k.v.Consistent() {
 		k.markFound(wants)
 		k.startFetch(wants)
 	}
 	unheard := slices.ContainsFunc(own.Copies, func(id record.ServerID) bool { return id != k.o.Self && !k.heard[id] })
-	return len(wants) > 0 || moves || unheard || own.ListUnknown || status.Changing // poll on during a change, because a master sees only the roster in force
+	return len(wants) > 0 || moves || unheard || incomplete || !durable || own.ListUnknown || status.Changing // poll on during a change, because a master sees only the roster in force
 }
 
 // unreadCopies returns the servers for pollResult.unread and pollResult.absent.
@@ -158,11 +167,8 @@ func (k *Manager) ask(ctx context.Context, s *pollResult, servers []record.Serve
 	defer cancel()
 	servers = s.silent(servers)
 	for _, r := range relay.AskAll(ctx, servers, func(ctx context.Context, id record.ServerID) (*Report, error) { return k.reportOf(ctx, id, s.floor) }) {
-		switch _, plain := k.v.Link(r.From); {
-		case r.Answer != nil && r.Err == nil:
+		if r.Answer != nil && r.Err == nil {
 			s.reports[r.From] = r.Answer
-		case plain:
-			s.plain = append(s.plain, r.From)
 		}
 	}
 }
@@ -206,28 +212,21 @@ func (k *Manager) adoptList(own, r *Report) (stored, whole bool) {
 // spare tells the state machine which servers must not be resynced yet, because they may have the only content of a
 // snapshot. While a resync waits, the fetch is as urgent as that resync.
 func (k *Manager) spare(s *pollResult) {
-	if k.progressed().After(k.delaysAt) {
-		k.delays = nil
+	k.delayed = 0
+	for _, p := range s.peers {
+		if isSpared(p) {
+			k.delayed++
+		}
 	}
-	passed := time.Since(k.delaysAt)
-	if k.fetching.State().Busy && !k.fetchRuns.Load() {
-		passed = 0 // the fetch is not stuck, but queued behind those of other volumes
-	}
-	k.alone = s.aloneAfter(k.alone, passed)
-	if len(k.delays) == 0 {
-		k.alone = 0
-	}
-	k.delays = k.delays.after(passed, s.peers)
-	k.delaysAt = time.Now()
 	switch {
-	case len(k.delays) == 0:
+	case k.delayed == 0:
 		k.fetchGate.SetRank(pacer.Restore)
 	case s.hasOneCopy():
 		k.fetchGate.SetRank(pacer.LastCopy)
 	default:
 		k.fetchGate.SetRank(pacer.Heal)
 	}
-	k.v.Post(s.spare(k.delays, k.alone))
+	k.v.Post(s.spare())
 }
 
 // confirmLosses returns the fate of each wanted snapshot. A snapshot counts as lost only after no copy has had it for

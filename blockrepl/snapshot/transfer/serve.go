@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -165,25 +166,22 @@ func appendDiffering(list []*record.Record, rec *record.Record, q *Query) ([]*re
 		data = make([]byte, rec.Length)
 		err = nil
 	}
-	same := func(at int) bool {
-		block := data[at:min(at+blockBytes, len(data))]
-		i := (rec.Offset + int64(at) - q.Off) / blockBytes * 8
+	if err != nil {
+		return list, err
+	}
+	isSame := func(block record.Extent) bool {
 		if len(q.Hashes) == 0 {
-			return record.IsZero(block)
+			return record.IsZero(data[block.Lo:block.Hi])
 		}
-		return bytes.Equal(appendHash(nil, block), q.Hashes[i:i+8])
+		i := (rec.Offset + block.Lo - q.Off) / blockBytes * 8
+		return bytes.Equal(appendHash(nil, data[block.Lo:block.Hi]), q.Hashes[i:i+8])
 	}
-	for lo := 0; err == nil && lo < len(data); lo += blockBytes {
-		hi := lo
-		for hi < len(data) && !same(hi) {
-			hi += blockBytes
-		}
-		if hi > lo {
-			list = append(list, record.NewWrite(rec.Offset+int64(lo), bytes.Clone(data[lo:min(hi, len(data))])))
-			lo = hi
+	for x, same := range blockrun.Split(record.Extent{Hi: int64(len(data))}, blockBytes, isSame) {
+		if !same {
+			list = append(list, record.NewWrite(rec.Offset+x.Lo, bytes.Clone(data[x.Lo:x.Hi])))
 		}
 	}
-	return list, err
+	return list, nil
 }
 
 // openSources keeps snapshots open between two queries, because opening one indexes all its blocks.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
@@ -21,7 +20,6 @@ type progress struct {
 	name        string
 	source      record.ServerID
 	done, total int64
-	at          time.Time // when the last page arrived
 	obstacle    error
 }
 
@@ -30,12 +28,6 @@ func (k *Manager) noteProgress(p progress) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.progress = p
-}
-
-func (k *Manager) progressed() time.Time {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.progress.at
 }
 
 func (k *Manager) obstacle() string {
@@ -67,7 +59,7 @@ func (k *Manager) Received() uint64 { return k.received.Load() }
 
 // describe implements jobs.Kind.Describe. It also lists a fetch that cannot begin.
 func (k *Manager) describe(j *client.Job) {
-	switch st, found := k.Status(); {
+	switch st, found := k.lacked(); {
 	case st == nil:
 	case st.Fetching != "":
 		j.Detail = fmt.Sprintf("(%s from %s)", st.Fetching, st.Source)
@@ -77,8 +69,8 @@ func (k *Manager) describe(j *client.Job) {
 	}
 }
 
-// Finding is a line of the status about snapshots that this server lacks. Why states the problem. Next is advice for
-// the operator, and is empty if the snapshots are being fetched.
+// Finding is a line of the status about snapshots that a copy lacks. Each makes the volume degraded. Why states the
+// problem. Next is advice for the operator, and is empty if the snapshots are being fetched.
 type Finding struct {
 	Why  string
 	Next client.Advice
@@ -86,15 +78,24 @@ type Finding struct {
 	// that name this server.
 	WhyAt, NextAt string
 	GivesUp       string // the snapshot that the command in Next would remove, or ""
+	// OnlyOn lists the servers that have, or may have, the only content of one of the snapshots.
+	OnlyOn []record.ServerID
 }
 
-// Status describes the named snapshots that this server lacks. It returns nil if there are none.
-func (k *Manager) Status() (*client.BookmarkStatus, []Finding) {
+// Status describes the named snapshots that this server lacks, or returns nil if there are none. A master's findings
+// also name the new copies that lack some.
+func (k *Manager) Status() (*client.SnapshotStatus, []Finding) {
 	if k.o.Store == nil || k.witness.Load() {
 		return nil, nil
 	}
-	if !k.o.Store.Lacks() {
-		return nil, k.listFindings()
+	st, found := k.lacked()
+	return st, slices.Concat(found, k.listFindings(), k.admissionFindings())
+}
+
+// lacked is the part of Status about the snapshots that this server lists as missing or damaged.
+func (k *Manager) lacked() (*client.SnapshotStatus, []Finding) {
+	if k.o.Store == nil || k.witness.Load() || !k.o.Store.Lacks() {
+		return nil, nil
 	}
 	own := k.o.Store.Inventory()
 	k.mu.Lock()
@@ -104,8 +105,8 @@ func (k *Manager) Status() (*client.BookmarkStatus, []Finding) {
 	return status(k.v.Name(), slices.Concat(own.Missing, slices.DeleteFunc(own.Have, func(b snapshot.Snapshot) bool { return !b.Damaged })), fates, p)
 }
 
-func status(volume string, lacked []snapshot.Snapshot, fates map[record.Seq]fate, p progress) (*client.BookmarkStatus, []Finding) {
-	st := &client.BookmarkStatus{Missing: len(lacked), Fetching: p.name, Source: p.source.String(), DoneBytes: p.done, TotalBytes: p.total}
+func status(volume string, lacked []snapshot.Snapshot, fates map[record.Seq]fate, p progress) (*client.SnapshotStatus, []Finding) {
+	st := &client.SnapshotStatus{Missing: len(lacked), Fetching: p.name, Source: p.source.String(), DoneBytes: p.done, TotalBytes: p.total}
 	var lost, beyond, unsure, coming []snapshot.Snapshot
 	for _, b := range lacked {
 		switch f, judged := fates[b.Seq]; {
@@ -123,7 +124,7 @@ func status(volume string, lacked []snapshot.Snapshot, fates map[record.Seq]fate
 	add := func(list []snapshot.Snapshot, whyAt, nextAt string, describe func(what string, first fate) (why string, next client.Advice)) {
 		if len(list) > 0 {
 			why, next := describe(names(list), fates[list[0].Seq])
-			found = append(found, Finding{Why: why, Next: next, WhyAt: whyAt, NextAt: nextAt})
+			found = append(found, Finding{Why: why, Next: next, WhyAt: whyAt, NextAt: nextAt, OnlyOn: onlyOn(list, fates)})
 		}
 	}
 	add(lost, "", "", func(what string, _ fate) (string, client.Advice) {
@@ -144,25 +145,49 @@ func status(volume string, lacked []snapshot.Snapshot, fates map[record.Seq]fate
 		if f.former {
 			next = finding.Join("; ", next, retireIfGone(f.unsure[0]))
 		}
-		if f.plain {
-			next = finding.Manual("configure [peer_tls]: snapshots travel only over TLS")
-		}
+		next = finding.Join("; ", next, removeIfUnneeded(volume, unsure[0]))
 		return fmt.Sprintf("%s cannot be fetched: only %s may have the content", what, roster.Names(f.unsure)), next
 	})
-	add(coming, "{at}", "{on}", p.describe)
+	add(coming, "{at}", "{on}", func(what string, _ fate) (string, client.Advice) {
+		why, next := p.describe(what)
+		if next.Text != "" {
+			next = finding.Join("; ", next, removeIfUnneeded(volume, coming[0]))
+		}
+		return why, next
+	})
 	return st, found
 }
 
+// onlyOn returns the servers that have, or may have, the only content of one of the snapshots.
+func onlyOn(list []snapshot.Snapshot, fates map[record.Seq]fate) (servers []record.ServerID) {
+	for _, b := range list {
+		f := fates[b.Seq]
+		if !f.lost {
+			servers = append(servers, f.unsure...)
+		}
+		if !f.sole.IsZero() {
+			servers = append(servers, f.sole)
+		}
+	}
+	slices.SortFunc(servers, record.ServerID.Compare)
+	return slices.Compact(servers)
+}
+
+// removeIfUnneeded is the way out for a resync or a rebuild that waits for b.
+func removeIfUnneeded(volume string, b snapshot.Snapshot) client.Advice {
+	return finding.If("you can do without the snapshot", finding.Run("snapshot remove", volume+"@"+b.Name))
+}
+
 func retireIfGone(id record.ServerID) client.Advice {
-	return finding.If("the server is gone for good", finding.Run("server retire", id.String()))
+	return finding.If("the server is gone for good", finding.Run("server retire", id.String(), "--accept-loss"))
 }
 
 // describe returns the status line for missing snapshots that have a source, and advice if fetching them fails.
-func (p progress) describe(what string, _ fate) (why string, next client.Advice) {
+func (p progress) describe(what string) (why string, next client.Advice) {
 	_, full := errors.AsType[*spaceError](p.obstacle)
 	switch {
 	case full || errors.Is(p.obstacle, errDroppedAgain):
-		next = finding.Manual("free space on the snapshots' disk, or remove snapshots that you no longer need")
+		next = finding.Manual("free space on the snapshots' disk")
 	case p.obstacle != nil:
 		next = finding.Manual("look at the server's log")
 	case p.name == "":

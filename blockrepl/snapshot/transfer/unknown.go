@@ -54,7 +54,7 @@ func (k *Manager) listFindings() []Finding {
 	if len(servers) == 0 || !k.ListUnknown() {
 		return nil
 	}
-	return []Finding{{Why: fmt.Sprintf("snapshots may be missing, because only %s may have their list", roster.Names(servers)),
+	return []Finding{{Why: fmt.Sprintf("snapshots may be missing, because only %s may have their list", roster.Names(servers)), OnlyOn: servers,
 		Next: finding.Advise("start %s, or repair or replace its disk; %v", roster.Names(servers), retireIfGone(servers[0]))}}
 }
 

@@ -220,9 +220,7 @@ func (a *Applier) Run() {
 			switch {
 			case damaged && a.repair(resets, failed.err):
 			case errors.Is(failed.err, image.ErrNoSpace):
-				if errors.Is(failed.err, snapshot.ErrWaits) {
-					a.removeSnapshotsEarly(from, to)
-				}
+				a.removeSnapshotsEarly(from, to)
 				a.v.Full(failed.err)
 				a.backOff()
 			case damaged:

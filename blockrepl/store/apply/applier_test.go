@@ -52,7 +52,9 @@ func (v *volume) await(ok func() bool) {
 	}
 }
 
-func (v *volume) JournalResets() uint64 { return 1 }
+func (v *volume) JournalResets() uint64   { return 1 }
+func (v *volume) AppliedEarly(record.Seq) {}
+
 func (v *volume) Applied(_ uint64, seq record.Seq, _ []*record.Record) {
 	if v.applied != nil {
 		v.applied(seq)

@@ -30,6 +30,8 @@ type Volume interface {
 	// Applied tells the volume that the image holds all records through seq. missed holds the applied records that were
 	// unreadable at startup, which the volume's state machine has not seen yet.
 	Applied(resets uint64, seq record.Seq, missed []*record.Record)
+	// AppliedEarly tells the volume that the command in record seq has taken effect ahead of earlier records.
+	AppliedEarly(seq record.Seq)
 	// Synced reports that the image is fsynced through seq, with samples of its blocks.
 	Synced(resets uint64, seq record.Seq, image []saved.Sample)
 	// Awaited tells the volume that a caller of Applier.Reach is waiting for record seq. The volume then has the

@@ -58,8 +58,7 @@ func stalledRedo(t *testing.T, recs []*record.Record, content []byte) (*volume, 
 // wantVerdict gives the checkpointer time, and then checks the checkpoint and whether the first block has a checksum.
 func wantVerdict(t *testing.T, v *volume, a *Applier, checkpoint record.Seq, kept bool) {
 	t.Helper()
-	time.Sleep(2 * checkpointEvery)
-	synctest.Wait()
+	synctest.Sleep(2 * checkpointEvery)
 	if v.synced != checkpoint || a.img.HasSum(0) != kept {
 		t.Errorf("got checkpoint %d, checksum kept: %v; want %d, %v", v.synced, a.img.HasSum(0), checkpoint, kept)
 	}

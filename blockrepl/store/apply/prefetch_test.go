@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal"
@@ -66,7 +67,7 @@ func (f *coldFile) Close() error                           { return nil }
 
 // slowSums is a file system whose reads take time while slow is set. It counts those in flight.
 type slowSums struct {
-	sums.Files
+	logfile.Files
 	slow atomic.Bool
 
 	mu             sync.Mutex
@@ -74,11 +75,11 @@ type slowSums struct {
 }
 
 type slowSumsFile struct {
-	sums.File
+	logfile.File
 	of *slowSums
 }
 
-func (s *slowSums) Open(path string) (sums.File, error) {
+func (s *slowSums) Open(path string) (logfile.File, error) {
 	f, err := s.Files.Open(path)
 	return slowSumsFile{f, s}, err
 }

@@ -41,7 +41,7 @@ type Sampler struct {
 	img *image.Image
 	log *slog.Logger
 
-	damaged bool // set by Unlike, before any other use
+	damaged, mostlyUnlike bool // set by Unlike, before any other use
 
 	mu     sync.Mutex
 	recent [samplesRecent]int64 // a ring buffer of the offsets last written
@@ -142,7 +142,21 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 		s.damaged = true
 		return ""
 	}
+	s.mostlyUnlike = len(differing) > equal
 	return fmt.Sprintf("the image %s is not what it was at record number %d: its block at %d has other content; it was replaced, put back from a copy, or written by something else", s.img.Path(), at, differing[0])
+}
+
+// headBytes is the start of a disk, which has its partition table or the signature of its content.
+const headBytes = 1 << 20
+
+// IsForeign reports whether the image seems to hold somebody else's data: Unlike has found that most samples differ, and
+// the image does not begin with zeroes, as a new or wiped disk does.
+func (s *Sampler) IsForeign() bool { return s.mostlyUnlike && !IsWiped(s.img) }
+
+// IsWiped reports whether an image begins with zeroes.
+func IsWiped(img *image.Image) bool {
+	head := make([]byte, min(headBytes, img.Size()))
+	return img.ReadUnchecked(head, 0) == nil && record.IsZero(head)
 }
 
 // Damaged reports whether Unlike found differing blocks and treated them as bit rot. The image may then really be an

@@ -65,7 +65,7 @@ func (a *Applier) snapshot(rec *record.Record) *failure {
 }
 
 // removeSnapshotsEarly carries out early the removals and releases of snapshots among the committed records from..to. A
-// write that waits for the space of a held snapshot would otherwise block the very command that frees that space.
+// write that waits for space would otherwise block the very command that frees that space.
 // Applying these records again later changes nothing.
 func (a *Applier) removeSnapshotsEarly(from, to record.Seq) {
 	var marks []record.Seq
@@ -80,8 +80,11 @@ func (a *Applier) removeSnapshotsEarly(from, to record.Seq) {
 		if unreadable != nil {
 			return
 		}
-		if b := writers.CommandOf(rec); b != nil && (b.Remove && b.Name != snapshot.NoHistory || b.Existing != "") && a.snapshot(rec) != nil {
-			return
+		if b := writers.CommandOf(rec); b != nil && (b.Remove && b.Name != snapshot.NoHistory || b.Existing != "") {
+			if a.snapshot(rec) != nil {
+				return
+			}
+			a.v.AppliedEarly(seq)
 		}
 	}
 	if err == nil {

@@ -270,7 +270,7 @@ func (c *committer) Run() {
 		if s.hard != nil {
 			c.at.Following = s.hard.Following
 			c.at.Promised = s.hard.Promised
-			c.lower = s.hard.Resync != nil || s.hard.DistrustReason != ""
+			c.lower = s.hard.Resync != nil || s.hard.DistrustReason != "" && !s.hard.AwaitsItsData()
 		}
 		c.v.SetHighWater(c.at, c.lower)
 		c.v.Stored(s.id)

@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums/sumstest"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -49,7 +49,7 @@ func open(s *changes.Store, applied, last record.Seq) *changes.Record {
 	return s.Open(changes.Options{ID: func() record.VolumeID { return id }, Applied: applied, Last: last})
 }
 
-func storeOn(files sums.Files, limits changes.Limits) *changes.Store {
+func storeOn(files logfile.Files, limits changes.Limits) *changes.Store {
 	s := changes.NewStore(files, "changes")
 	s.Limits = limits
 	return s
@@ -394,17 +394,17 @@ type counted struct {
 }
 
 type countedFile struct {
-	sums.File
+	logfile.File
 	c *counted
 }
 
-func (c *counted) Open(path string) (sums.File, error) {
+func (c *counted) Open(path string) (logfile.File, error) {
 	c.opened++
 	f, err := c.OSFiles.Open(path)
 	return countedFile{f, c}, err
 }
 
-func (c *counted) Create(path string) (sums.File, error) {
+func (c *counted) Create(path string) (logfile.File, error) {
 	c.opened++
 	f, err := c.OSFiles.Create(path)
 	return countedFile{f, c}, err

@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -22,7 +22,7 @@ import (
 const (
 	logName   = "log"
 	logStart  = "BRCHANGE\x01\x00\x00\x00"
-	frameHead = 24
+	spanBytes = 16
 )
 
 var (
@@ -33,57 +33,41 @@ var (
 	errDamaged = errors.New("damaged")
 )
 
-// logEnd is the offset at which a log's last frame ends, and that frame's checksum. The next frame continues from both.
-type logEnd struct {
-	bytes int64
-	sum   uint32
-}
-
 // logContent is the valid part of a log.
 type logContent struct {
 	span
-	end     logEnd
+	end     logfile.End
 	runs    []run
 	entries []Entry
 }
 
-func startOf(id record.VolumeID) logEnd {
-	return logEnd{int64(len(logStart)), crc32.Checksum(append(id[:], logStart...), castagnoli)}
-}
+func startOf(id record.VolumeID) logfile.End { return logfile.Start(id[:], logStart) }
 
-// appendFrame encodes the log's next frame, appends it to b, and advances end past the new frame.
-func (end *logEnd) appendFrame(b []byte, s span, content []byte) []byte {
-	frame := le.AppendUint32(make([]byte, 4, frameHead+len(content)), uint32(frameHead-8+len(content)))
-	frame = le.AppendUint64(le.AppendUint64(frame, uint64(s.origin)), uint64(s.through))
-	frame = append(frame, content...)
-	end.sum = crc32.Update(end.sum, castagnoli, frame[4:])
-	end.bytes += int64(len(frame))
-	le.PutUint32(frame, end.sum)
-	return append(b, frame...)
+// payload returns the payload of a frame that has the span s.
+func (s span) payload(content []byte) []byte {
+	return append(le.AppendUint64(le.AppendUint64(nil, uint64(s.origin)), uint64(s.through)), content...)
 }
 
 // parseLog decodes the log file b. It stops at the first frame that is incomplete or has a wrong checksum.
 func parseLog(id record.VolumeID, b []byte) (c logContent, err error) {
-	if !bytes.HasPrefix(b, []byte(logStart)) {
+	b, ok := bytes.CutPrefix(b, []byte(logStart))
+	if !ok {
 		return c, errors.New("the log of changed blocks does not begin like a log of version 1")
 	}
 	start := startOf(id)
+	in, buf := bytes.NewReader(b), new(bytes.Buffer)
 	for c.end = start; err == nil; {
-		rest := b[c.end.bytes:]
-		if len(rest) < frameHead {
-			break
-		}
-		n := 8 + int64(le.Uint32(rest[4:]))
-		if n < frameHead || n > int64(len(rest)) || crc32.Update(c.end.sum, castagnoli, rest[4:n]) != le.Uint32(rest) {
+		payload, next, ok := c.end.ReadFrame(in, 0, buf)
+		if !ok || len(payload) < spanBytes {
 			break
 		}
 		if c.end == start {
-			c.runs, err = unpackRuns(rest[frameHead:n])
+			c.runs, err = unpackRuns(payload[spanBytes:])
 		} else {
-			c.entries, err = Unpack(c.entries, rest[frameHead:n])
+			c.entries, err = Unpack(c.entries, payload[spanBytes:])
 		}
-		c.span = span{record.Seq(le.Uint64(rest[8:])), record.Seq(le.Uint64(rest[16:]))}
-		c.end = logEnd{c.end.bytes + n, le.Uint32(rest)}
+		c.span = span{record.Seq(le.Uint64(payload)), record.Seq(le.Uint64(payload[8:]))}
+		c.end = next
 	}
 	if c.end == start {
 		return c, errors.New("the first frame of the log of changed blocks is incomplete")
@@ -93,12 +77,10 @@ func parseLog(id record.VolumeID, b []byte) (c logContent, err error) {
 
 // readLog reads and decodes at most the first n bytes of the log file.
 func (r *Record) readLog(n int64) (c logContent, err error) {
-	file, err := r.store().files.Open(filepath.Join(r.dir(), logName))
-	if err != nil {
+	b, err := logfile.Read(r.store().files, filepath.Join(r.dir(), logName), 0, n)
+	if err != nil && !errors.Is(err, logfile.ErrRead) {
 		return c, missingIsDamage(err)
 	}
-	defer file.Close()
-	b, err := io.ReadAll(io.NewSectionReader(file, 0, n))
 	if err == nil {
 		c, err = parseLog(r.o.ID(), b)
 	}
@@ -120,28 +102,21 @@ func missingIsDamage(err error) error {
 // loggedLocked reads the entries of the log file. It reports damage unless the file ends with the last frame that was
 // written.
 func (r *Record) loggedLocked() ([]Entry, error) {
-	if r.log.bytes == 0 {
+	if r.log.Off == 0 {
 		return nil, nil
 	}
-	c, err := r.readLog(r.log.bytes)
+	c, err := r.readLog(r.log.Off)
 	if err == nil && c.end != r.log {
-		err = fmt.Errorf("the log is %w after byte %d", errDamaged, c.end.bytes)
+		err = fmt.Errorf("the log is %w after byte %d", errDamaged, c.end.Off)
 	}
 	return c.entries, err
 }
 
 // appendLocked appends a frame with the packed entries to the log file, and fsyncs it.
 func (r *Record) appendLocked(now span, packed []byte) error {
-	file, err := r.store().files.Open(filepath.Join(r.dir(), logName))
-	if err != nil {
-		return err
-	}
-	defer file.Close()
 	end := r.log
-	if _, err := file.WriteAt(end.appendFrame(nil, now, packed), r.log.bytes); err != nil {
-		return err
-	}
-	if err := file.Sync(); err != nil {
+	frame := end.AppendFrame(nil, nil, now.payload(packed))
+	if err := logfile.Append(r.store().files, filepath.Join(r.dir(), logName), r.log.Off, frame); err != nil {
 		return err
 	}
 	if !r.named { // a killed process may have left the log's directory entry unsynced
@@ -184,8 +159,8 @@ func (r *Record) replaceLogLocked(now span, entries []Entry) error {
 	end := startOf(r.o.ID())
 	// The first frame holds only the list of runs. It claims an empty span of record numbers, because it lacks the
 	// changes, which follow in the second frame.
-	content := end.appendFrame([]byte(logStart), span{now.origin, now.origin}, packRuns(runs))
-	content = end.appendFrame(content, now, packed)
+	content := end.AppendFrame([]byte(logStart), nil, span{now.origin, now.origin}.payload(packRuns(runs)))
+	content = end.AppendFrame(content, nil, now.payload(packed))
 	if err = atomicfile.Write(r.store().files, filepath.Join(r.dir(), logName), content); err == nil {
 		r.named = true
 		r.log = end

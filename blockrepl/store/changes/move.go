@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -74,9 +74,9 @@ func (m *Move) copyFile(name string, off, n int64) error {
 	from, err := m.r.store().files.Open(filepath.Join(m.r.dir(), name))
 	if err == nil {
 		defer from.Close()
-		_, err = sums.CopyRange(to, from, off, n)
+		_, err = logfile.Copy(to, from, off, n)
 	}
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, sums.ErrSource) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, logfile.ErrRead) {
 		err = to.Sync() // so that an earlier copy cannot return
 	}
 	return errors.Join(err, files.SyncDir(dir))

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -49,10 +50,10 @@ type Record struct {
 
 	// filesMu guards the fields below, and is held over their I/O. It is taken before mu.
 	filesMu  clock.Mutex
-	saved    span   // the span in the log's last frame
-	log      logEnd // zero if there is no valid log
-	runs     []run  // the oldest first
-	lastRun  uint64 // the highest file number given to a run so far
+	saved    span        // the span in the log's last frame
+	log      logfile.End // zero if there is no valid log
+	runs     []run       // the oldest first
+	lastRun  uint64      // the highest file number given to a run so far
 	building map[string]bool
 	named    bool // the log's directory entry is known to be durable
 	failed   bool // the last Sync has failed or a run was deleted, so the next Sync replaces the log
@@ -149,7 +150,7 @@ func (r *Record) syncLocked(runsChanged bool) error {
 		return nil
 	}
 	var err error
-	if packed := Pack(entries); runsChanged || r.failed || r.log.bytes == 0 || r.log.bytes+frameHead+int64(len(packed)) > r.store().Limits.LogBytes {
+	if packed := Pack(entries); runsChanged || r.failed || r.log.Off == 0 || r.log.Off+logfile.FrameHead+spanBytes+int64(len(packed)) > r.store().Limits.LogBytes {
 		err = r.replaceLogLocked(now, entries)
 	} else {
 		err = r.appendLocked(now, packed)
@@ -181,7 +182,7 @@ func (r *Record) Restart(at record.Seq) error {
 }
 
 func (r *Record) resetLocked(to span) {
-	r.log = logEnd{}
+	r.log = logfile.End{}
 	r.runs = nil
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -219,7 +220,7 @@ func (r *Record) Inherit(ctx context.Context, from Inheritance) error {
 // lowest record number that queries may still ask about.
 func (r *Record) discardFilesLocked(why error) record.Seq {
 	r.o.Logger.Warn("the record of changes is damaged, and begins anew; a copy that is absent now will be compared in full", "dir", r.dir(), "err", why)
-	r.log = logEnd{}
+	r.log = logfile.End{}
 	r.runs = nil
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"sort"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
-	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -69,7 +69,7 @@ func (r *Record) nextRunLocked() run {
 type runWriter struct {
 	run
 	id     record.VolumeID
-	file   sums.File
+	file   logfile.File
 	full   []byte // finished pages that are not written yet
 	page   []byte // the encoded entries of the unfinished page
 	before Entry  // the last entry in page, from which the next is delta-encoded
@@ -146,7 +146,7 @@ func (w *runWriter) flush() error {
 type openRun struct {
 	run
 	id   record.VolumeID
-	file sums.File
+	file logfile.File
 }
 
 // read decodes n pages of the run, starting at page first, and appends their entries to list.

@@ -8,14 +8,8 @@ import "path/filepath"
 // Bytes returns the size of the record's runs (sorted files). It does not wait for the disk.
 func (r *Record) Bytes() int64 { return r.bytes.Load() }
 
-// Shorten deletes the oldest run, and returns its size. Queries that need the run fail from now on.
-func (r *Record) Shorten() int64 {
-	r.filesMu.Lock()
-	defer r.filesMu.Unlock()
-	return r.shortenLocked()
-}
-
-// shortenLocked writes nothing, so it works on a full disk. If the server crashes before the next Sync, the missing
+// shortenLocked deletes the oldest run, and returns its size. Queries that need the run fail from now on.
+// It writes nothing, so it works on a full disk. If the server crashes before the next Sync, the missing
 // file counts as damage, and the record begins anew.
 func (r *Record) shortenLocked() int64 {
 	if len(r.runs) == 0 {
@@ -32,8 +26,7 @@ func (r *Record) shortenLocked() int64 {
 	return oldest.pages * pageBytes
 }
 
-// yieldLocked shortens a large record while its disk is nearly full. The disk need not be the journal's, which is the
-// only one that the server frees by itself.
+// yieldLocked shortens a large record while its disk is nearly full.
 func (r *Record) yieldLocked() {
 	for r.Bytes() > yieldAbove && r.store().checkFree(spareLeast) != nil && r.shortenLocked() > 0 {
 	}

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -17,12 +17,12 @@ type Store struct {
 	// reach them with little data.
 	Limits Limits
 
-	files sums.Files
+	files logfile.Files
 	dir   string
 }
 
 // NewStore returns the store in dir, which is created when it is needed.
-func NewStore(files sums.Files, dir string) *Store {
+func NewStore(files logfile.Files, dir string) *Store {
 	return &Store{Limits: defaultLimits, files: files, dir: dir}
 }
 

@@ -39,8 +39,7 @@ type Entry struct {
 	Keep       int64             `json:"keep"`
 	Shared     bool              `json:"shared,omitempty"`
 	Image      string            `json:"image,omitempty"` // absolute, or relative to DATA/images; "" means NAME.img
-	// Placement is kept only in the state EntryNew, because releases before 0.2.0 could not verify the checksum of an
-	// entry with this field.
+	// Placement is kept only in the state EntryNew, because the volume's roster has it afterwards.
 	Placement roster.Placement `json:"placement,omitzero"`
 	// Absent lists the members that the volume is created without. It is neither stored nor sent with the entry;
 	// see replica.Config.Absent.
@@ -53,7 +52,7 @@ type Entry struct {
 	// by name, and others by uuid.
 	FromSection bool `json:"table,omitempty"`
 	// Shadows is set if a [[volume]] section of the configuration created the volume, and the volume was removed. The
-	// entry is then kept, because release 0.3.0 relies on it to stop that section from creating the volume again.
+	// entry is then kept, to stop that section from creating the volume again.
 	Shadows bool       `json:"shadows,omitempty"`
 	State   EntryState `json:"state"`
 	// Removed is when the volume was removed. It is only displayed, and used to find the most recently removed volume.
@@ -81,7 +80,7 @@ type Template struct {
 	Source   record.VolumeID `json:"source,omitzero"` // a clone's source volume, if the servers copy it locally
 	Settings roster.Settings `json:"settings,omitempty"`
 	// DataBytes, unless it is 0, is how much data a restore or a standby will write. Each copy then needs that much
-	// free space, instead of the volume's size. Servers of 0.4.0 ignore it.
+	// free space, instead of the volume's size.
 	DataBytes int64 `json:"data_bytes,omitempty"`
 	// Recovered is set if the volume's content is a found image: one that another data directory left on a disk of the
 	// volume's first server.
@@ -109,7 +108,7 @@ const (
 	// formerMax bounds Entry.Former. Beyond it the second oldest name is dropped, because the oldest is still in use.
 	formerMax = 16
 	// EntriesMax bounds the volumes of a catalog, removed ones included. Package lifecycle refuses a further creation.
-	// Load accepts any number, because healing may add more, and releases up to 0.4.0 refused none.
+	// Load accepts any number, because healing may add more, and a catalog of 0.4.0 had no bound.
 	EntriesMax = 4 * VolumesMax
 )
 

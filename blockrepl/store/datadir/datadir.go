@@ -138,3 +138,12 @@ func LockFile(data string) string { return filepath.Join(data, "lock") }
 
 // ImageFile returns the default path of a volume's image.
 func ImageFile(data, volume string) string { return filepath.Join(data, "images", volume+".img") }
+
+// SumsDir returns the directory of the images' checksums.
+func SumsDir(data string) string { return filepath.Join(data, "sums") }
+
+// NewSums returns the store of a data directory's checksums.
+func NewSums(data string, files Files) *sums.Store { return sums.NewStore(files, SumsDir(data)) }
+
+// ChangesDir returns the directory in which package changes tracks the changed blocks of each volume.
+func ChangesDir(data string) string { return filepath.Join(data, "changes") }

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"path/filepath"
-	"strconv"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
 
 // Comes from: package events. Does: appends lines to a file of bounded size, and keeps one rotated file. Goes
@@ -27,8 +27,6 @@ const (
 	EventLineMax = 4 << 10
 )
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
 // EventFile writes DATA/events and rotates it to DATA/events.old. Its methods block on the disk and are not
 // safe for concurrent use.
 type EventFile struct {
@@ -36,7 +34,6 @@ type EventFile struct {
 
 	path  string
 	files Files
-	file  File  // nil until the next write opens the file
 	end   int64 // offset of the next line; 0 means that a new file is created
 }
 
@@ -68,9 +65,7 @@ func eventLines(text []byte) (lines [][]byte, end int64) {
 	at := end
 	for line := range bytes.Lines(rest) {
 		at += int64(len(line))
-		sum, text, _ := bytes.Cut(line, []byte(" "))
-		text, whole := bytes.CutSuffix(text, []byte("\n"))
-		if n, err := strconv.ParseUint(string(sum), 16, 32); whole && err == nil && uint32(n) == crc32.Checksum(text, castagnoli) {
+		if text, ok := logfile.CRCLines.Parse(line); ok {
 			lines = append(lines, text)
 			end = at
 		}
@@ -85,7 +80,7 @@ func (f *EventFile) Append(lines [][]byte) error {
 		if len(line) == 0 || len(line) > EventLineMax || bytes.ContainsRune(line, '\n') {
 			continue
 		}
-		line := fmt.Appendf(nil, "%08x %s\n", crc32.Checksum(line, castagnoli), line)
+		line := logfile.CRCLines.Append(nil, line)
 		if f.end+int64(len(b)+len(line)) > eventsMax {
 			if err := f.write(b); err != nil {
 				return err
@@ -102,10 +97,7 @@ func (f *EventFile) Append(lines [][]byte) error {
 
 // rotate renames the file to events.old.
 func (f *EventFile) rotate() error {
-	if err := f.Close(); err != nil {
-		return err
-	}
-	if err := f.files.Rename(f.path, f.old()); err != nil {
+	if err := f.files.Rename(f.path, f.old()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("rename %s: %w", f.path, err)
 	}
 	f.end = 0
@@ -117,42 +109,14 @@ func (f *EventFile) write(b []byte) error {
 	if len(b) == 0 {
 		return nil
 	}
-	open := f.files.Open
-	made := f.end == 0
-	if made {
-		open = f.files.Create
+	if f.end == 0 {
 		b = append([]byte(eventsHeader), b...)
 	}
-	if f.file == nil {
-		file, err := open(f.path)
-		if err != nil {
-			return fmt.Errorf("open %s: %w", f.path, err)
-		}
-		f.file = file
-	}
-	_, err := f.file.WriteAt(b, f.end)
+	err := logfile.Append(f.files, f.path, f.end, b)
 	if err == nil {
-		err = f.file.Sync()
+		f.end += int64(len(b))
+	} else if errors.Is(err, fs.ErrNotExist) { // somebody has deleted the file, so the next attempt creates it
+		f.end = 0
 	}
-	if err == nil && made {
-		err = f.files.SyncDir(filepath.Dir(f.path))
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("write %s: %w", f.path, err), f.Close()) // the next attempt reopens it
-	}
-	f.end += int64(len(b))
-	return nil
-}
-
-// Close closes the file. A later Append reopens it.
-func (f *EventFile) Close() error {
-	if f.file == nil {
-		return nil
-	}
-	file := f.file
-	f.file = nil
-	if err := file.Close(); err != nil {
-		return fmt.Errorf("close %s: %w", f.path, err)
-	}
-	return nil
+	return err
 }

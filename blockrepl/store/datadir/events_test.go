@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -33,9 +34,6 @@ func TestEventFilesAreBoundedAndHoldTheNewest(t *testing.T) {
 		if err := f.Append(lines); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if err := f.Close(); err != nil {
-		t.Fatal(err)
 	}
 	for _, name := range []string{"events", "events.old"} {
 		if st, err := os.Stat(filepath.Join(dir, name)); err != nil || st.Size() > smallFileMax {
@@ -69,5 +67,21 @@ func TestWrittenEventsOutliveAPowerCut(t *testing.T) {
 	_, lines, err := OpenEventFile("/data", afterCut(mem))
 	if got := string(bytes.Join(lines, []byte("|"))); err != nil || got != "one|three" {
 		t.Errorf("got %s, %v", got, err)
+	}
+}
+
+func TestDeletedEventFileIsMadeAnew(t *testing.T) {
+	dir := t.TempDir()
+	f, _, err := OpenEventFile(dir, OSFiles{})
+	if err := errors.Join(err, f.Append([][]byte{[]byte("one")}), os.Remove(filepath.Join(dir, "events"))); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.Append([][]byte{[]byte("two")}); err == nil {
+		t.Error("a line was written to a deleted file")
+	}
+	again := f.Append([][]byte{[]byte("two")})
+	_, lines, err := OpenEventFile(dir, OSFiles{})
+	if got := string(bytes.Join(lines, []byte("|"))); errors.Join(again, err) != nil || got != "two" {
+		t.Errorf("got %s, %v, %v", got, again, err)
 	}
 }

@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,33 +13,21 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
-	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
 
 // ErrInUse means that another process has the data directory open.
 var ErrInUse = errors.New("in use by another process")
 
 // File is an open small file.
-type File = sums.File
+type File = logfile.File
 
-// Files is the file system for the small files, such as identity, high-water marks and the lock. The simulator provides
-// one that loses unsynced data.
+// Files is the file system for the small files, such as identity, high-water marks and the lock.
 type Files interface {
-	// MkdirAll durably creates dir and its parents.
-	MkdirAll(dir string) error
+	logfile.Files
 	// Lock locks path until it is closed or the process dies. It returns ErrInUse if another process holds
 	// the lock.
 	Lock(path string) (io.Closer, error)
-	// Create creates a file, or empties an existing one. Open opens an existing file, or returns fs.ErrNotExist.
-	Create(path string) (File, error)
-	Open(path string) (File, error)
-	Rename(from, to string) error
-	Remove(path string) error
-	// List returns the names in a directory, or fs.ErrNotExist.
-	List(dir string) ([]string, error)
-	SyncDir(dir string) error
-	// Free is how many bytes can still be written to path's file system.
-	Free(path string) (int64, error)
 }
 
 // OSFiles implements Files on the host's file system.
@@ -99,7 +86,7 @@ func (OSFiles) Free(path string) (int64, error) {
 	if err := unix.Statfs(path, &st); err != nil {
 		return 0, fmt.Errorf("free space of %s: %w", path, err)
 	}
-	return int64(st.Bavail) * st.Bsize, nil
+	return int64(st.Bavail) * st.Frsize, nil
 }
 
 // CompactJSON returns v as JSON. It panics on an error, so v must be of a type that can always be encoded.
@@ -137,18 +124,12 @@ func writeFile(files Files, path string, b []byte) error {
 
 // readFile returns the content of a file. It fails if the file is larger than smallFileMax.
 func readFile(files Files, path string) ([]byte, error) {
-	f, err := files.Open(path)
+	b, err := logfile.Read(files, path, 0, smallFileMax+1)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	var b bytes.Buffer
-	n, err := io.Copy(&b, io.NewSectionReader(f, 0, smallFileMax+1))
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
-	}
-	if n > smallFileMax {
+	if len(b) > smallFileMax {
 		return nil, fmt.Errorf("read %s: larger than %d bytes", path, smallFileMax)
 	}
-	return b.Bytes(), nil
+	return b, nil
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Healing is one optional key of the saved state. Servers before 0.2.0 ignore it, and their states lack it.
+// Healing is one optional key of the saved state. The states of releases before 0.2.0 lack it.
 func TestSavedHealingFormatIsStable(t *testing.T) {
 	var got, want saved.Hard
 	if b := encodeMeta(keyHard, &want); bytes.Contains(b, []byte("Heal")) {

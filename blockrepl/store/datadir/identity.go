@@ -26,8 +26,8 @@ type Identity struct {
 	Sum         string             `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
 
-// The versions of the identity have the same fields. Version 2 says that disks may hold logs. Release 0.5.0 refuses it,
-// because it would take the copies on those disks for empty ones.
+// The versions of the identity have the same fields. Version 2 says that disks may hold logs. Release 0.6.0 moves no log
+// to a disk before it reads that, and older ones refuse it, because they would take the copies on those disks for empty ones.
 const (
 	identityVersion       = 1
 	identityVersionStores = 2
@@ -35,12 +35,6 @@ const (
 
 // HasStores reports whether AllowStores was ever called for this data directory.
 func (d *Dir) HasStores() bool { return d.hasStores.Load() }
-
-// HasStores is Dir.HasStores for a data directory that is not open.
-func HasStores(files Files, dir string) bool {
-	id, _ := decodeIdentity(files, dir) // CheckIdentity reports the error
-	return id.Version == identityVersionStores
-}
 
 // AllowStores durably raises the version of the identity. It must precede the first log on a disk.
 func (d *Dir) AllowStores() error {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -17,12 +18,8 @@ import (
 //
 // After a crash at any step journal.place names a complete journal, and the same move finishes the job.
 
-const (
-	// copyBytes is how much of a file is copied at once, in bytes.
-	copyBytes = 1 << 20
-	// holeStep is the unit in which the zeroes at the start of a file are skipped, in bytes.
-	holeStep = 16 << 10
-)
+// holeStep is the unit in which the zeroes at the start of a file are skipped, in bytes.
+const holeStep = 16 << 10
 
 // Move describes a move of the journal of a stopped server.
 type Move struct {
@@ -94,22 +91,9 @@ func (m *Move) plan(from, to string, old *placeFile, mover record.Incarnation) (
 	if err := m.checkDestination(to, old, mover); err != nil {
 		return 0, err
 	}
-	names, err := m.Files.List(from)
-	if err != nil {
-		return 0, err
-	}
-	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !journal.HoldsData(name) }) {
-		src, err := m.Files.Open(filepath.Join(from, name))
-		if err != nil {
-			return 0, err
-		}
-		n, err := io.Copy(io.Discard, io.NewSectionReader(src, startOfData(src), record.MaxSize))
-		if err := errors.Join(err, src.Close()); err != nil {
-			return 0, err
-		}
-		bytes += n
-	}
-	return bytes, nil
+	return m.eachFile(from, func(_ string, src File, start int64) (int64, error) {
+		return io.Copy(io.Discard, io.NewSectionReader(src, start, record.MaxSize))
+	})
 }
 
 func (m *Move) checkDestination(to string, old *placeFile, mover record.Incarnation) error {
@@ -214,40 +198,38 @@ func (m *Move) copyDir(from, to string) (copied int64, err error) {
 			err = errors.Join(fmt.Errorf("copy the journal, which stays in %s: %w", from, err), RemoveDir(m.Files, to))
 		}
 	}()
-	names, err := m.Files.List(from)
-	if err != nil {
-		return 0, err
-	}
-	buf := make([]byte, copyBytes)
-	for _, name := range names {
-		if !journal.HoldsData(name) {
-			continue
-		}
-		n, err := m.copyFile(filepath.Join(from, name), filepath.Join(to, name), buf)
+	copied, err = m.eachFile(from, func(name string, src File, start int64) (int64, error) {
+		dst, err := m.Files.Create(filepath.Join(to, name))
 		if err != nil {
 			return 0, err
 		}
-		copied += n
+		n, err := logfile.Copy(dst, src, start, record.MaxSize)
+		return n, errors.Join(err, dst.Sync(), dst.Close()) // Copy does not sync an empty file
+	})
+	if err != nil {
+		return 0, err
 	}
 	return copied, m.Files.SyncDir(to)
 }
 
-func (m *Move) copyFile(from, to string, buf []byte) (int64, error) {
-	src, err := m.Files.Open(from)
+// eachFile calls use with each file of the journal in dir and the start of its data, and adds up the results.
+func (m *Move) eachFile(dir string, use func(name string, src File, start int64) (int64, error)) (bytes int64, err error) {
+	names, err := m.Files.List(dir)
 	if err != nil {
 		return 0, err
 	}
-	defer src.Close()
-	dst, err := m.Files.Create(to)
-	if err != nil {
-		return 0, err
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !journal.HoldsData(name) }) {
+		src, err := m.Files.Open(filepath.Join(dir, name))
+		if err != nil {
+			return 0, err
+		}
+		n, err := use(name, src, startOfData(src))
+		if err := errors.Join(err, src.Close()); err != nil {
+			return 0, err
+		}
+		bytes += n
 	}
-	start := startOfData(src)
-	n, err := io.CopyBuffer(io.NewOffsetWriter(dst, start), io.NewSectionReader(src, start, record.MaxSize), buf)
-	if err == nil {
-		err = dst.Sync()
-	}
-	return n, errors.Join(err, dst.Close())
+	return bytes, nil
 }
 
 // startOfData returns the offset at which copying src should begin, to skip its leading zeroes. A packed file of the

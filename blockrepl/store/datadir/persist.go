@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
@@ -30,11 +29,11 @@ const (
 	keyHard      = "hard"
 	keyClientMap = "table"
 	keyMemory    = "memory"
-	keyVerify    = "verify"  // what a verify (scrub) of release 0.2.0 found
-	keyScrub     = "scrub"   // the state of scrubbing; unknown to the state machine
-	keySeal      = "seal"    // a checksum of the state under "hard"; a mismatch shows that a release without snapshots wrote it last
-	keySummed    = "summed"  // the same checksum; a mismatch shows that a release without block checksums (0.2.0) ran last
-	keyTracked   = "tracked" // the same checksum; a mismatch shows that a release without changed-block tracking (0.4.0) ran last
+	keyScrub     = "scrub" // the state of scrubbing; unknown to the state machine
+	// The seals each hold a checksum of the state under "hard"; see Upkeep. Release 0.6.0 checks them too.
+	keySeal    = "seal"
+	keySummed  = "summed"
+	keyTracked = "tracked"
 )
 
 const (
@@ -44,7 +43,7 @@ const (
 	SamplesMax = 16
 )
 
-// metaVersion returns the format version of a key's value. For version 1 of "hard", see saved.go.
+// metaVersion returns the format version of a key's value. For version 1 of "hard", see older.go.
 func metaVersion(key string) byte {
 	if key == keyHard {
 		return 2
@@ -104,22 +103,6 @@ func hardOps(h *saved.Hard) []journal.MetaOp {
 
 func sealOf(hard []byte) []byte { return binary.LittleEndian.AppendUint64(nil, xxh3.Hash(hard)) }
 
-// Sealed reports whether the volume's state was last stored by a release that supports snapshots. Such a release stores
-// a seal (a checksum) beside the state. Release 0.1 writes no seal, and changes the image without saving its old
-// contents.
-func Sealed(l *journal.Log) (bool, error) { return sealedUnder(l, keySeal) }
-
-// sealedUnder reports whether the checksum stored under key matches the volume's stored state. It does not if a release
-// that lacks the key wrote the state last.
-func sealedUnder(l *journal.Log, key string) (bool, error) {
-	hard, _, err := l.Meta(keyHard)
-	if err != nil {
-		return false, err
-	}
-	seal, _, err := l.Meta(key)
-	return bytes.Equal(seal, sealOf(hard)), err
-}
-
 // loadMeta decodes the log's metadata value with that key into v. If there is none, it returns false and leaves v
 // unchanged.
 func loadMeta(l *journal.Log, key string, v any) (bool, error) {
@@ -138,14 +121,11 @@ func LoadHard(l *journal.Log) (saved.Hard, bool, error) {
 	return h, ok, err
 }
 
-// LoadFinding reads into v what a verify (scrub) of release 0.2.0 has found. It returns false if nothing is stored.
-func LoadFinding(l *journal.Log, v any) (bool, error) { return loadMeta(l, keyVerify, v) }
-
 // LoadScrub reads the state of scrubbing into v. It returns false if there is none.
 func LoadScrub(l *journal.Log, v any) (bool, error) { return loadMeta(l, keyScrub, v) }
 
-// ScrubOps returns the journal operations that store v as the state of scrubbing. They also delete any result that
-// release 0.2.0 has stored.
+// ScrubOps returns the journal operations that store v as the state of scrubbing. They also delete what
+// LoadFinding reads.
 func ScrubOps(v any) []journal.MetaOp {
 	return []journal.MetaOp{{Key: keyScrub, Value: encodeMeta(keyScrub, v)}, {Key: keyVerify}}
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -101,13 +102,13 @@ func checkPlace(files Files, data, dir string) (*placeFile, error) {
 	case p == nil:
 		return nil, checkNew(files, data, dir)
 	case dir == "":
-		return nil, misplaced("the journal of %s is in %s: set journal = %q, or move it back: blockrepl journal move %s %s", data, p.Dir, p.Dir, data, JournalDir(data))
+		return nil, misplaced("the journal of %s is in %s: set journal = %q, or move it back: %v", data, p.Dir, p.Dir, finding.Run("journal move", data, JournalDir(data)))
 	}
 	if err := p.checkOwner(files, data, dir); err != nil {
 		return nil, err
 	}
 	if _, err := files.List(JournalDir(data)); err == nil {
-		return nil, misplaced("a move of the journal was interrupted; finish it: blockrepl journal move %s %s", data, p.Dir)
+		return nil, misplaced("a move of the journal was interrupted; finish it: %v", finding.Run("journal move", data, p.Dir))
 	}
 	return p, nil
 }
@@ -119,9 +120,9 @@ func checkNew(files Files, data, dir string) error {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("list data directory: %w", err)
 	case slices.Contains(names, filepath.Base(JournalDir(data))):
-		return misplaced("the journal is in %s, not in %s; move it while the server is stopped: blockrepl journal move %s %s", JournalDir(data), dir, data, dir)
+		return misplaced("the journal is in %s, not in %s; move it while the server is stopped: %v", JournalDir(data), dir, finding.Run("journal move", data, dir))
 	case slices.Contains(names, filepath.Base(identityPath(data))):
-		return misplaced("%s has been used, and its journal is missing: put that back into %s, then type: blockrepl journal move %s %s. %s", data, JournalDir(data), data, dir, ifLost)
+		return misplaced("%s has been used, and its journal is missing: put that back into %s, then type: %v. %s", data, JournalDir(data), finding.Run("journal move", data, dir), ifLost)
 	}
 	return checkVacant(files, dir)
 }
@@ -172,7 +173,7 @@ func (p *placeFile) checkOwner(files Files, data, dir string) error {
 		has = "another journal, or an old copy"
 	}
 	if dir != p.Dir {
-		return misplaced("%s holds %s; the journal of %s was last in %s: correct the key journal in the configuration, or move the journal: blockrepl journal move %s %s", dir, has, data, p.Dir, data, dir)
+		return misplaced("%s holds %s; the journal of %s was last in %s: correct the key journal in the configuration, or move the journal: %v", dir, has, data, p.Dir, finding.Run("journal move", data, dir))
 	}
 	return misplaced("%s holds %s: mount the disk with the journal of %s. %s", dir, has, data, ifLost)
 }

@@ -83,7 +83,7 @@ func allocate(f *os.File, mode uint32, bytes int64) error {
 // retry repeats call while it lacks space and some of the reserve is left.
 func (r *reserve) retry(call func() error) error {
 	for {
-		if err := call(); !errors.Is(err, unix.ENOSPC) || !r.freePiece() {
+		if err := call(); !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) || !r.freePiece() {
 			return err
 		}
 	}

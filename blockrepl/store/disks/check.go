@@ -72,7 +72,7 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 			notes = append(notes, fmt.Sprintf("the journal of disk %s is on the same file system as %s, and fails with it; is %s mounted?", d.Name, found.logsWith, d.Journal))
 		}
 		for _, path := range found.strays {
-			notes = append(notes, fmt.Sprintf("%s is from another data directory, and may be the last image of its volume; `blockrepl status` says what to do with it", path))
+			notes = append(notes, fmt.Sprintf("%s is from another data directory, and may be the last image of its volume; `%v` says what to do with it", path, finding.Run("status")))
 		}
 		if found.hint != "" {
 			notes = append(notes, found.hint)
@@ -141,12 +141,6 @@ func Remembered(files datadir.Files, data string) (list []Disk, err error) {
 		}
 	}
 	return list, err
-}
-
-// AwaitsUpgrade reports whether a server keeps all logs in its data directory until `disk upgrade`. It reads only the data
-// directory.
-func AwaitsUpgrade(o Options) bool {
-	return !datadir.HasStores(o.Host, o.DataDir) && newSet(o).HoldsImageFiles()
 }
 
 // Describe lists the disks that a data directory remembers and its links to images, one per line. It reads only the

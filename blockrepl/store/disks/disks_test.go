@@ -112,38 +112,17 @@ func TestCopyIsDispensableOnlyBesideAnIntactMaster(t *testing.T) {
 		"being moved":      func(m *client.VolumeStatus) { m.Move = &client.CopyMove{From: "a", To: "d"} },
 		"lost blocks":      func(m *client.VolumeStatus) { m.Scrub = &client.ScrubStatus{LostBytes: 4096} },
 		"a verify finding": func(m *client.VolumeStatus) { m.Verify = &client.VerifyFinding{} },
-		"lacks a snapshot": func(m *client.VolumeStatus) { m.Bookmarks = &client.BookmarkStatus{Missing: 1} },
+		"lacks a snapshot": func(m *client.VolumeStatus) { m.Snapshots = &client.SnapshotStatus{Missing: 1} },
 	} {
 		m := client.VolumeStatus{Role: "master", State: client.StateDegraded, Members: []string{"a", "b"}, InSync: []string{"b"}}
 		spoil(&m)
 		c := leftover.Case{Kind: leftover.FailedCopy, Holder: "a", Reports: []leftover.Report{{Server: "c"}, {Server: "b", VolumeStatus: m}}}
-		if _, err := Judge(c, false, 0); (err == nil) != (name == "") {
+		if _, err := Judge(c, false); (err == nil) != (name == "") {
 			t.Errorf("%q: %v", name, err)
 		}
-		pointless := name == "" || m.Scrub != nil || m.Verify != nil || m.Bookmarks != nil
-		if _, err := Judge(c, true, 0); (err == nil) != pointless {
+		pointless := name == "" || m.Scrub != nil || m.Verify != nil || m.Snapshots != nil
+		if _, err := Judge(c, true); (err == nil) != pointless {
 			t.Errorf("%q, after the disk was replaced: %v", name, err)
-		}
-	}
-}
-
-func TestRebuildGivesUpSnapshotsOnlyForTheSecondCopy(t *testing.T) {
-	for name, change := range map[string]func(master, other *leftover.Report){
-		"":                    func(_, _ *leftover.Report) {},
-		"two copies":          func(m, _ *leftover.Report) { m.InSync = []string{"b", "c"} },
-		"another resync":      func(_, o *leftover.Report) { o.Resync = &client.ResyncStatus{} },
-		"a witness":           func(m, _ *leftover.Report) { m.Roster[0].Role = client.RoleWitness },
-		"heal_after is off":   func(m, _ *leftover.Report) { m.Placement.HealAfterSeconds = 0 },
-		"a longer heal_after": func(m, _ *leftover.Report) { m.Placement.HealAfterSeconds++ },
-		"lost blocks":         func(m, _ *leftover.Report) { m.Scrub = &client.ScrubStatus{LostBytes: 4096} },
-	} {
-		m := client.VolumeStatus{Role: "master", State: client.StateDegraded, Members: []string{"a", "b", "c"}, InSync: []string{"b"},
-			Roster: []client.MemberStatus{{Server: "a", Role: client.RoleCopy}}, Bookmarks: &client.BookmarkStatus{Missing: 1},
-			Placement: &client.Placement{HealAfterSeconds: 3600}}
-		c := leftover.Case{Kind: leftover.FailedCopy, Holder: "a", Reports: []leftover.Report{{Server: "b", VolumeStatus: m}, {Server: "c"}}}
-		change(&c.Reports[0], &c.Reports[1])
-		if _, err := Judge(c, false, time.Hour); (err == nil) != (name == "") {
-			t.Errorf("%q: %v", name, err)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
@@ -103,8 +104,8 @@ func drivesOf(path string) []string {
 		return leaves("/sys/dev/block/"+numberOf(dev), layersMax)
 	}
 	real, _ := filepath.EvalSymlinks(path)
-	table, _ := os.ReadFile("/proc/self/mountinfo") // without mountinfo, the device number names the drive
-	switch kind, source := mountOf(string(table), real); {
+	above, _ := mountinfo.GetMounts(mountinfo.ParentsFilter(real)) // without mountinfo, the device number names the drive
+	switch kind, source := innermost(above); {
 	case kind == "zfs":
 		pool, _, _ := strings.Cut(source, "/")
 		return []string{"zfs " + pool}
@@ -139,21 +140,14 @@ func leaves(dir string, layers int) (names []string) {
 	return names
 }
 
-// mountOf returns the type and the source of the mount that holds path, given the text of proc_pid_mountinfo(5).
-func mountOf(table, path string) (kind, source string) {
+// innermost returns the type and the source of the mount that holds a path, given the mounts at and above that path.
+func innermost(mounts []*mountinfo.Info) (kind, source string) {
 	longest := 0
-	for line := range strings.Lines(table) {
-		before, after, _ := strings.Cut(line, " - ")
-		mount := strings.Fields(before)
-		of := strings.Fields(after)
-		if len(mount) < 5 || len(of) < 2 {
-			continue
-		}
-		at := strings.TrimSuffix(strings.ReplaceAll(mount[4], `\040`, " "), "/") + "/"
-		if strings.HasPrefix(path+"/", at) && len(at) >= longest { // a later mount hides an earlier one
-			longest = len(at)
-			kind = of[0]
-			source = of[1]
+	for _, m := range mounts {
+		if len(m.Mountpoint) >= longest { // a later mount hides an earlier one
+			longest = len(m.Mountpoint)
+			kind = m.FSType
+			source = m.Source
 		}
 	}
 	return kind, source

@@ -3,7 +3,10 @@ package disks
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 func TestPartitionsAndLogicalVolumesShareTheirDrive(t *testing.T) {
@@ -30,7 +33,9 @@ func TestPathBelongsToTheInnermostMount(t *testing.T) {
 31 22 0:42 /sub /srv/my rw - btrfs /dev/sdb rw
 `
 	for path, want := range map[string]string{"/srv/my disk/a": "tank/x", "/srv/my": "/dev/sdb", "/srv/mine": "/dev/sda1"} {
-		if _, got := mountOf(table, path); got != want {
+		above, err := mountinfo.GetMountsFromReader(strings.NewReader(table), mountinfo.ParentsFilter(path))
+		must(t, err)
+		if _, got := innermost(above); got != want {
 			t.Errorf("%s is on %s, want %s", path, got, want)
 		}
 	}

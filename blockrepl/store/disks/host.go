@@ -60,7 +60,7 @@ func (h OS) Space(dir string) (s Space, err error) {
 	var on unix.Statfs_t
 	if unix.Stat(dir, &st) == nil && unix.Statfs(dir, &on) == nil {
 		s.TotalBytes = int64(on.Blocks) * on.Frsize
-		s.FileSystem = st.Dev
+		s.FileSystem = image.FileSystemID(&st, &on)
 	}
 	s.FreeBytes, err = h.Free(dir)
 	s.TotalBytes = max(s.TotalBytes, s.FreeBytes)

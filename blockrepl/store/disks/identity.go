@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 	"regexp"
@@ -15,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
 
 // Comes from: the probe, and check. Does: reads and writes a disk's label and the data directory's list of disks,
@@ -82,17 +82,12 @@ func writeSealed[T any](files datadir.Files, path string, content T) error {
 // readSealed reads a JSON file that writeSealed wrote, and verifies its checksum. It returns nil if there is no such
 // file.
 func readSealed[T any](files datadir.Files, path string) (*T, error) {
-	f, err := files.Open(path)
+	b, err := logfile.Read(files, path, 0, fileMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
-	}
-	defer f.Close() // nothing was written
-	b, err := io.ReadAll(io.NewSectionReader(f, 0, fileMax))
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
 	return unseal[T](b, path)
 }
@@ -248,7 +243,7 @@ func judge(want label, dir string, s *dirContent, others map[string]string) verd
 	case (l.Cluster != want.Cluster || l.Server != want.Server) && s.has(adoptName):
 		return verdict{id: l.ID, relabel: true}
 	case l.Cluster != want.Cluster || l.Server != want.Server:
-		return refuse(Wrong, fmt.Sprintf("if the disk has moved to this server: touch %s; otherwise %s", shellPath(dir, adoptName), pod.Reload(mount+", or correct its path")),
+		return refuse(Wrong, ifMoved(dir)+"; otherwise "+pod.Reload(mount+", or correct its path"),
 			"%s holds disk %s of server %s in cluster %s", dir, l.Name, l.Server, l.Cluster)
 	case l.Name == want.Name && (l.ID == want.ID || want.ID == "" || replaces):
 		return verdict{id: l.ID}
@@ -287,8 +282,20 @@ func (s *Set) judgeDir(want label, dir string, seen *dirContent, others map[stri
 	return v
 }
 
-func ifReplaced(dir string) string {
-	return "if it is lost, mount a new disk there for the server's user, and type: touch " + shellPath(dir, markerName)
+func ifReplaced(dir string) string { return "if it is lost, " + howToReplace(dir) }
+
+func howToReplace(dir string) string {
+	if pod.Inside() { // the node has no blockrepl, and the pod no root
+		return "mount a new disk there for the server's user, and type: touch " + shellPath(dir, markerName)
+	}
+	return "mount a new disk there, and type as root: " + finding.Run("disk replace", dir).Text
+}
+
+func ifMoved(dir string) string {
+	if pod.Inside() {
+		return "if the disk has moved to this server: touch " + shellPath(dir, adoptName)
+	}
+	return "if the disk has moved to this server, type as root: " + finding.Run("disk add", dir, "--adopt").Text
 }
 
 // shellPath returns the path of a file in dir as one word of a command that the operator is advised to type.

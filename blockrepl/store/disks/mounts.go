@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/moby/sys/mountinfo"
 )
 
 // Comes from: the probe, and check. Does: notices a directory that is taken for a disk while that disk is not mounted,
@@ -25,16 +26,21 @@ var HostMounts = MountTables{"/etc/fstab", "/proc/self/mountinfo"}
 // there is none.
 func (m MountTables) unmounted(dir string) string {
 	wanted, _ := os.ReadFile(m.Wanted) // a container has no fstab
-	present, err := os.ReadFile(m.Present)
+	present, err := os.Open(m.Present)
 	if err != nil {
 		return ""
 	}
-	mounted := mountPoints(string(present), 4)
-	for _, point := range mountPoints(string(wanted), 1) {
+	defer present.Close()
+	mounts, err := mountinfo.GetMountsFromReader(present, nil)
+	if err != nil {
+		return ""
+	}
+	for _, point := range mountPoints(string(wanted)) {
 		if point == "/" || !strings.HasPrefix(dir+"/", point+"/") {
 			continue // skip it before EvalSymlinks, which would block on an unrelated disk that hangs
 		}
-		if real, err := filepath.EvalSymlinks(point); err == nil && !slices.Contains(mounted, real) {
+		real, err := filepath.EvalSymlinks(point)
+		if err == nil && !slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return m.Mountpoint == real }) {
 			return point
 		}
 	}
@@ -53,11 +59,11 @@ func (m MountTables) notMounted(point string) string {
 	return fmt.Sprintf("%s has a line for %s, but nothing is mounted there", m.Wanted, point)
 }
 
-// mountPoints returns the paths in one column of fstab(5) or proc_pid_mountinfo(5).
-func mountPoints(table string, column int) (paths []string) {
+// mountPoints returns the mount points that the text of fstab(5) lists.
+func mountPoints(table string) (paths []string) {
 	for line := range strings.Lines(table) {
-		if fields := strings.Fields(line); len(fields) > column && !strings.HasPrefix(fields[0], "#") {
-			paths = append(paths, filepath.Clean(strings.ReplaceAll(fields[column], `\040`, " ")))
+		if fields := strings.Fields(line); len(fields) > 1 && !strings.HasPrefix(fields[0], "#") {
+			paths = append(paths, filepath.Clean(strings.ReplaceAll(fields[1], `\040`, " ")))
 		}
 	}
 	return paths

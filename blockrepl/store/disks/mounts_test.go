@@ -93,7 +93,9 @@ func TestMountPointsAndLabeledDirectoriesAreDiscovered(t *testing.T) {
 		}
 		must(t, writeSealed(o.Host, filepath.Join(root, "labeled", labelName), label{"lab", "b", "nvme1", "0123456789ab"}))
 		var got []string
-		for _, c := range Discover(mountedAt{o.Host, filepath.Join(root, "mounted")}, root) {
+		found, err := Discover(mountedAt{o.Host, filepath.Join(root, "mounted")}, root)
+		must(t, err)
+		for _, c := range found {
 			got = append(got, filepath.Base(c.Path)+":"+c.Server)
 		}
 		if want := []string{"labeled:b", "mounted:"}; !slices.Equal(got, want) {

@@ -109,6 +109,16 @@ func repairAdvice(server string, c *Config) client.Advice {
 		finding.Asserting("you give the disk up", finding.Run("disk drain", server+"/"+c.Name)))
 }
 
+// replacementAdvice takes the place of repairAdvice once the operator has given the disk up.
+func replacementAdvice(server string, c *Config) client.Advice {
+	replace := howToReplace(c.Path)
+	if !c.Pool.IsZero() {
+		replace = "create the pool again"
+	}
+	return finding.Advise("once `%s` says that the disk can be pulled, %s; or %s",
+		finding.Run("disk drain", server+"/"+c.Name).Text, replace, pod.Reload("remove its [[disk]] table"))
+}
+
 // note sets the disk's condition to a probe's result. A disk that works again is not used before its abandoned calls
 // have ended, because one of them may still write.
 func (s *Set) note(ctx context.Context, d *disk, f probeResult) {

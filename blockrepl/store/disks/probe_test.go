@@ -46,9 +46,9 @@ func TestAdvisedCommandsQuoteThePathOfADisk(t *testing.T) {
 	const dir, id = "/srv/disk 2", "aaaaaaaaaaaa"
 	advice := func(seen dirContent) string { return judge(label{"lab", "a", "d0", id}, dir, &seen, nil).Next.Text }
 	for _, c := range []struct{ got, want string }{
-		{advice(dirContent{}), "touch '/srv/disk 2/blockrepl-replace'"},
+		{advice(dirContent{}), "blockrepl disk replace '/srv/disk 2'"},
 		{advice(dirContent{label: &label{"lab", "a", "d1", id}}), "touch '/srv/disk 2/blockrepl-replace'"},
-		{advice(dirContent{label: &label{"lab", "b", "d0", id}}), "touch '/srv/disk 2/blockrepl-adopt'"},
+		{advice(dirContent{label: &label{"lab", "b", "d0", id}}), "blockrepl disk add '/srv/disk 2' --adopt"},
 		{PutBack(Location{Place: dir}), "touch '/srv/disk 2/blockrepl-replace'"},
 		{new(Set).failure(&Config{Name: "d0", Path: dir}, syscall.EACCES).Next.Text, " '/srv/disk 2'"},
 	} {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
@@ -30,9 +29,6 @@ const (
 	// that a master waits for a failed member, so that a rebuild has begun before the master would move the copy to
 	// another server.
 	graceMax = 150 * time.Second
-	// aloneMin is the least time for which a volume stays at one copy because a failed disk may have the last content of
-	// a snapshot. It leaves time for healing to make a copy on another server, which costs no snapshot.
-	aloneMin = 10 * time.Minute
 	// triesMax is how often a copy may fail on a disk that seems to work before it is rebuilt elsewhere.
 	triesMax = 3
 	// Times in multiples of peer_timeout.
@@ -90,8 +86,6 @@ type Rescuer struct {
 // failureHistory is the history of a copy that has failed.
 type failureHistory struct {
 	down, well time.Duration // its total time out of service, and its time in service since the last failure
-	alone      time.Duration // for how much of the present failure the volume has had only one copy
-	oneCopy    bool          // the volume had only one copy at the last attempt to rebuild
 	tries      int           // attempts to reopen the copy
 	obstacle   error         // why the last attempt to rebuild the copy failed
 }
@@ -149,14 +143,9 @@ func (k *Rescuer) count(c Copy, passed time.Duration) bool {
 		k.failures[c.Handle()] = &failureHistory{}
 	case !failed:
 		t.well += passed
-		t.alone = 0
-		t.oneCopy = false
 	default:
 		t.down += passed
 		t.well = 0
-		if t.oneCopy {
-			t.alone += passed
-		}
 	}
 	return failed
 }
@@ -273,13 +262,7 @@ func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Du
 	if k.awaitsJournal(at.Disk) {
 		return timeout, errors.New("the copy waits until its journal has moved")
 	}
-	t := k.update(c.Handle(), func(t *failureHistory) {
-		t.oneCopy = needsAsSecondCopy(&facts)
-		if !t.oneCopy && facts.Master() != nil {
-			t.alone = 0
-		}
-	})
-	needs, err := Judge(facts, at.Lost, t.alone)
+	needs, err := Judge(facts, at.Lost)
 	if err != nil {
 		return min(max(down/4, timeout/4), retryTimeouts*timeout), fmt.Errorf("the copy is not rebuilt, since %w", err)
 	}
@@ -330,8 +313,8 @@ func (k *Rescuer) Obstacle(handle string) error {
 
 // Judge returns an error unless a failed copy may be rebuilt: a master must serve the volume without the copy, and
 // leftover.MayGo must agree. If the copy's disk is lost, MayGo is ignored, because the copy has nothing left that the
-// volume could lack. alone is how long the volume has had only one copy, which limits the wait for snapshots.
-func Judge(c leftover.Case, lost bool, alone time.Duration) (VolumeNeeds, error) {
+// volume could lack.
+func Judge(c leftover.Case, lost bool) (VolumeNeeds, error) {
 	for _, m := range c.Reports {
 		if m.Role == "master" && slices.Contains(m.InSync, c.Holder) {
 			return VolumeNeeds{}, errors.New("the master still counts the copy as in sync, and so relies on its data")
@@ -345,11 +328,8 @@ func Judge(c leftover.Case, lost bool, alone time.Duration) (VolumeNeeds, error)
 		return VolumeNeeds{}, errors.New("it was replaced")
 	case m.Move != nil && m.Move.From == c.Holder && m.Move.To != "":
 		return VolumeNeeds{}, fmt.Errorf("the copy is being replaced by a copy on %s", m.Move.To)
-	case hold == nil || lost:
-	case !hold.Snapshots || !needsAsSecondCopy(&c) || healAfter(m) == 0:
+	case hold != nil && !lost:
 		return VolumeNeeds{}, hold
-	case alone < max(healAfter(m), aloneMin):
-		return VolumeNeeds{}, fmt.Errorf("%w; those snapshots are given up once the volume has had only one copy for %v", hold, max(healAfter(m), aloneMin))
 	}
 	s := VolumeNeeds{HealAfter: healAfter(m), Need: placement.Request{Bytes: m.SizeBytes, SizeBytes: m.SizeBytes}}
 	if m.Space != nil {
@@ -366,13 +346,4 @@ func healAfter(master *leftover.Report) time.Duration {
 		return 0
 	}
 	return time.Duration(master.Placement.HealAfterSeconds) * time.Second
-}
-
-// needsAsSecondCopy reports whether a rebuild would give the volume its second copy: the failed server is no witness,
-// only the master is in sync, and no other server is being resynced.
-func needsAsSecondCopy(c *leftover.Case) bool {
-	m := c.Master()
-	return m != nil && len(m.InSync) == 1 &&
-		slices.ContainsFunc(m.Roster, func(o client.MemberStatus) bool { return o.Server == c.Holder && o.Role == client.RoleCopy }) &&
-		!slices.ContainsFunc(c.Reports, func(r leftover.Report) bool { return r.Resync != nil })
 }

@@ -77,6 +77,7 @@ type Set struct {
 	released     map[string]bool        // the Paths of pinned images that a late scan must not list as found again
 	settled      map[ImageKey]bool      // see Settled
 	probes       map[string]*imageProbe // the running probes, by the image's handle
+	system       *systemProbe           // the latest test of the data directory, or nil
 	hung         map[string]*gate       // the gates of unlisted disks that were given up, by the image's path
 	dataPool     *gate                  // see gateOfDataPool
 }
@@ -263,10 +264,10 @@ func (s *Set) mayChange(r diskEntry, list []Config) error {
 	if len(names) == 0 {
 		return nil
 	}
-	next := fmt.Sprintf("blockrepl disk drain %s/%s", s.o.Server, r.Name)
+	next := finding.Run("disk drain", s.o.Server+"/"+r.Name).Text
 	slices.Sort(names)
 	if !slices.ContainsFunc(names, func(name string) bool { return !strings.Contains(name, "~") }) {
-		next = "blockrepl volume remove " + names[0] // only removed volumes and former copies are left
+		next = finding.Run("volume remove", names[0]).Text // only removed volumes and former copies are left
 	}
 	if more := len(names) - namesMax; more > 0 {
 		names = append(names[:namesMax], fmt.Sprintf("%d more", more))
@@ -494,6 +495,8 @@ func (s *Set) unmeasuredData() Disk {
 func (s *Set) Troubles() (why []string, next []client.Advice) {
 	for _, d := range s.all() {
 		switch now, _ := s.current(d); {
+		case now.Draining && (now.State == Failed || now.State == Hung):
+			why, next = append(why, now.Err().Error()), append(next, replacementAdvice(s.o.Server, &now.Config))
 		case now.State != OK:
 			why, next = append(why, now.Err().Error()), append(next, now.Next)
 		case now.Closed != "":

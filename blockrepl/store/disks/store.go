@@ -140,16 +140,6 @@ func (s *Set) VolumesServedBy(store string) (own, foreign ImageVolumes) {
 	return own, foreign
 }
 
-// HoldsImageFiles reports whether a copy's image lies in the directory of a disk.
-func (s *Set) HoldsImageFiles() bool {
-	for path, l := range s.scan() {
-		if isHandle(path) && l.id != "" && !l.thin {
-			return true
-		}
-	}
-	return false
-}
-
 // ProbeDir writes and syncs one block in dir, as the probe of a disk does. It may hang.
 func ProbeDir(files datadir.Files, dir string) error {
 	if err := writeProbe(files, filepath.Join(dir, probeName)); err != nil {

@@ -26,14 +26,17 @@ func (c *Change) extent() record.Extent { return record.Extent{Lo: c.Off, Hi: c.
 // the first byte is written.
 //
 // After ErrNoSpace, an unknown part of the changes is applied. Reads are then refused until Apply succeeds with a list
-// that begins with the same changes. Any other disk error is final.
+// that begins with the same changes. Apply waits for a read error that passes (see Confirm). Any other disk error is
+// final.
 func (im *Image) Apply(changes []Change) error {
 	if m := im.mirror.Load(); m != nil {
 		m.admit()
 	}
-	im.changing.Lock()
-	defer im.finishChange()
-	return im.applyLocked(changes)
+	return im.patiently(func() error {
+		im.changing.Lock()
+		defer im.finishChange()
+		return im.applyLocked(changes)
+	})
 }
 
 func (im *Image) applyLocked(changes []Change) error {
@@ -55,7 +58,7 @@ func (im *Image) applyLocked(changes []Change) error {
 	for rest := changes; len(rest) > 0; {
 		n := groupLen(rest, im.cheapZero())
 		if err := im.applyGroup(rest[:n]); err != nil {
-			if isNoSpace(err) {
+			if mayPass(err) {
 				im.torn = torn{first: changes[0], left: max(len(changes), im.torn.left)}
 				im.torn.first.Data = nil
 				im.torn.first.From = nil
@@ -163,6 +166,9 @@ func (im *Image) applyGroup(group []Change) error {
 		return err
 	}
 	if im.sums != nil {
+		if err := im.checkEdges(); err != nil {
+			return im.tear(im.wrap("apply", record.Extent{}, err))
+		}
 		if err := im.storeSums(); err != nil {
 			return err
 		}
@@ -177,7 +183,7 @@ func (im *Image) applyGroup(group []Change) error {
 	switch { // the stripes are still locked, so no read sees a partial group
 	case err == nil:
 		return nil
-	case isNoSpace(err):
+	case mayPass(err):
 		return im.tear(im.wrap("apply", r.extent(), err))
 	}
 	return im.fail("apply", r.extent(), err)

@@ -44,7 +44,8 @@
 //	Copier            takes over another image's blocks and sums, for a clone
 //
 // The image remembers unreadable blocks, and reads around them past the page cache (unreadable.go). A write that fails
-// because of such a block nearby is repeated, on ZFS after giving up the block's record (overwrite.go).
+// because of such a block nearby is repeated, on ZFS after giving up the block's record (overwrite.go). Nothing is
+// given up for a read error that passes, or that concerns the whole disk (outage.go).
 //
 // Sync covers the sums. After a crash they agree with the image only when the redo (the replay of the journal)
 // is complete: see BeginRedo. A failure of the table's files is never an error of the image: the blocks lose their sums.
@@ -65,7 +66,7 @@
 //
 // # Reflinks
 //
-// On XFS and btrfs a write whose bytes are already in another file (Change.From) takes over that file's blocks
+// On XFS a write whose bytes are already in another file (Change.From) takes over that file's blocks
 // instead of being copied. It does so under the same stripes, is durable with the next Sync like any write, and
 // is copied if the reflink fails. The bytes are then not in the image's page cache.
 //

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 )
 
@@ -17,6 +18,10 @@ import (
 // A block that one of these changes makes match its checksum is intact, and its checksum covers the writes so far. Any
 // other block is marked as bad, because its checksum may lack a write. The marks are durable with the next Sync.
 func (im *Image) ResolveDoubts(rest func(visit func(*Change)) error) error {
+	return im.patiently(func() error { return im.resolveDoubts(rest) })
+}
+
+func (im *Image) resolveDoubts(rest func(visit func(*Change)) error) error {
 	im.changing.Lock()
 	defer im.changing.Unlock()
 	s := &im.sumState
@@ -40,10 +45,17 @@ func (im *Image) ResolveDoubts(rest func(visit func(*Change)) error) error {
 // preview returns those of the ascending blocks that no partial write in rest makes match their checksums.
 func (im *Image) preview(blocks []int64, rest func(visit func(*Change)) error) (unmatched []int64, err error) {
 	edges := make([]edge, len(blocks))
+	var unreadable repair.Set
 	for i, b := range blocks {
 		e, x := &edges[i], im.extentOf(b, b+1)
 		e.stored = im.sumOf(b)
 		e.unreadable = im.readEdge(e.bytes[:x.Len()], x.Lo)
+		if e.unreadable != nil {
+			unreadable.Append(x)
+		}
+	}
+	if err := im.mayGiveUp(unreadable); err != nil {
+		return nil, err
 	}
 	err = rest(func(c *Change) {
 		lo, hi := blocksOf(c.Off, c.Len)

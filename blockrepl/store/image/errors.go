@@ -56,3 +56,11 @@ func (e *Error) Is(target error) bool {
 func isNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
+
+// mayPass reports whether a change that has failed with err may be tried again.
+func mayPass(err error) bool { return isUnconfirmed(err) || isNoSpace(err) }
+
+func isUnconfirmed(err error) bool {
+	_, ok := errors.AsType[*unconfirmedError](err)
+	return ok
+}

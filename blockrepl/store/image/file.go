@@ -22,7 +22,6 @@ type file struct {
 	block  int64 // the alignment of a device's zero-out; 1 for a file
 	step   int   // the most bytes that one call writes
 	memory bool  // the file is on tmpfs
-	btrfs  bool  // the file is on btrfs
 
 	bypass bypass
 
@@ -99,7 +98,7 @@ func (d *file) readNow(p []byte, off int64) (bool, error) {
 	return false, nil
 }
 
-// adapt sets d.step (the size of a write call), d.memory, d.btrfs and d.bypass for the file's file system. XFS and tmpfs get larger
+// adapt sets d.step (the size of a write call), d.memory and d.bypass for the file's file system. XFS and tmpfs get larger
 // writes: they keep no list of a folio's blocks, so large folios do not slow later small writes.
 func (d *file) adapt() {
 	d.step = writeMax
@@ -108,7 +107,6 @@ func (d *file) adapt() {
 		return
 	}
 	d.memory = fs.Type == unix.TMPFS_MAGIC
-	d.btrfs = uint32(fs.Type) == unix.BTRFS_SUPER_MAGIC
 	d.bypass.allowed = fs.Type == unix.EXT4_SUPER_MAGIC || fs.Type == unix.XFS_SUPER_MAGIC
 	if d.memory || fs.Type == unix.XFS_SUPER_MAGIC {
 		d.step = writeWide
@@ -312,7 +310,7 @@ func (d *file) usage() (Usage, error) {
 		return Usage{Allocated: d.size}, nil
 	}
 	st, fs, err := d.stat()
-	return Usage{Allocated: st.Blocks * 512, Free: int64(fs.Bavail) * int64(fs.Bsize)}, err
+	return Usage{Allocated: st.Blocks * 512, Free: FreeBytes(&fs)}, err
 }
 
 // stat examines the file and its file system.

@@ -200,8 +200,6 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 		return im.wrap("resize", record.Extent{}, fmt.Errorf("%w: %d bytes: must be a multiple of %d, from %d to %d",
 			ErrRange, size, sector, sector, int64(record.MaxSize)))
 	}
-	im.changing.Lock()
-	defer im.finishChange()
 	if h := im.halt.Load(); h != nil {
 		return h.err
 	}
@@ -209,9 +207,14 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	if cut := min(old-size, -size&(BlockBytes-1)); cut > 0 && im.sums != nil {
 		// Zero the cut-off part of the new last block, because the checksum of a short block assumes that it is padded
 		// with zeroes.
-		if err := im.applyLocked([]Change{{Kind: record.KindZero, Off: size, Len: cut}}); err != nil {
+		if err := im.Apply([]Change{{Kind: record.KindZero, Off: size, Len: cut}}); err != nil {
 			return err
 		}
+	}
+	im.changing.Lock()
+	defer im.finishChange()
+	if h := im.halt.Load(); h != nil {
+		return h.err
 	}
 	wrote, err := im.disk.prepare(size, progress)
 	if wrote && err == nil {

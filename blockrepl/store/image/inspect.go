@@ -50,7 +50,7 @@ func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, er
 			return ErrRange
 		}
 		found.Unsummed = im.unsummed(x)
-		if found.Stored, err = im.extentsIn(x, true); err != nil {
+		if found.Stored, err = im.extentsIn(x); err != nil {
 			return err
 		}
 		clearBetween(p, off, found.Stored)
@@ -141,7 +141,7 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 		if im.sums == nil || im.unsettled() || x.Lo != off || x.Len() != int64(len(p)) || hi != lo+1 {
 			return nil
 		}
-		write := im.put
+		write, p := im.put, p
 		if patch, _ := im.sums.Patch(lo); patch != nil {
 			p = patch.Complete(p)
 			if p == nil {

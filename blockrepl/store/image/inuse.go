@@ -1,7 +1,6 @@
 package image
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"os"
@@ -9,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -68,30 +68,19 @@ func deviceHolder(path string) string {
 	if err := syscall.Stat(path, &st); err != nil {
 		return "another process"
 	}
-	number := fmt.Sprintf("%d:%d", unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev)))
-	if at := mountedAt(number); at != "" {
-		return "the file system mounted at " + at
+	major, minor := int(unix.Major(uint64(st.Rdev))), int(unix.Minor(uint64(st.Rdev)))
+	mounts, _ := mountinfo.GetMounts(nil) // only a message depends on it
+	for _, m := range mounts {
+		if m.Major == major && m.Minor == minor {
+			return "the file system mounted at " + m.Mountpoint
+		}
 	}
-	if on, _ := filepath.Glob("/sys/dev/block/" + number + "/holders/*"); len(on) > 0 {
+	if on, _ := filepath.Glob(fmt.Sprintf("/sys/dev/block/%d:%d/holders/*", major, minor)); len(on) > 0 {
 		return "device " + filepath.Base(on[0])
 	}
 	return processWith(func(o *syscall.Stat_t) bool {
 		return o.Mode&syscall.S_IFMT == syscall.S_IFBLK && o.Rdev == st.Rdev
 	}, -1)
-}
-
-func mountedAt(number string) string {
-	f, err := os.Open("/proc/self/mountinfo")
-	if err != nil {
-		return ""
-	}
-	defer f.Close()
-	for s := bufio.NewScanner(f); s.Scan(); {
-		if w := strings.Fields(s.Text()); len(w) > 4 && w[2] == number {
-			return w[4]
-		}
-	}
-	return ""
 }
 
 // processWith describes, for an error message, a process that has a file open for which match returns true. It ignores

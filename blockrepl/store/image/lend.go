@@ -13,9 +13,6 @@ import (
 
 // Lend returns the image's file, so that the caller of Apply can reflink the extents, at least one, into a file on the
 // given file system. It returns nil if the caller must copy them. The caller passes the result to EndLoan.
-//
-// Nothing is lent on btrfs, which frees an extent only as a whole. One lent MiB could keep all of a much larger extent
-// allocated, and no snapshot's size would show that.
 func (im *Image) Lend(extents []record.Extent, fileSystem uint64) io.ReaderAt {
 	if slices.ContainsFunc(extents, im.bad.near) {
 		return nil // a read may get the bytes of a bad sector from the page cache, but a reflink would get that sector
@@ -25,7 +22,7 @@ func (im *Image) Lend(extents []record.Extent, fileSystem uint64) io.ReaderAt {
 	}
 	var f *os.File
 	_ = im.before(extents[0].Lo, extents[0].Len(), func() (err error) { // after an error f is nil
-		if d := im.regularFile(); d != nil && !d.btrfs && d.fileSystem == fileSystem && im.Reflinks() && !im.Moving() {
+		if d := im.regularFile(); d != nil && d.fileSystem == fileSystem && im.Reflinks() && !im.Moving() {
 			f, err = im.reopen(d, os.O_RDONLY)
 		}
 		return err

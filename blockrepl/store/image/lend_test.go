@@ -13,7 +13,6 @@ import (
 func TestUnreadableBlocksAreNotLent(t *testing.T) {
 	im := sparse(t, 4*folioMax)
 	im.reflinks.on.Store(true)
-	im.osFile().btrfs = false // wherever the temporary directory is
 	bad := record.Extent{Hi: block}
 	im.bad.replace(bad, &DamageError{Unreadable: []record.Extent{bad}, Cause: syscall.EIO})
 	for off, want := range map[int64]bool{0: false, 2 * folioMax: true} {
@@ -57,7 +56,7 @@ func TestNothingIsLentAfterACopierHasSeenALostWrite(t *testing.T) {
 }
 
 // Bug: a snapshot that had reflinked one MiB kept the whole extent of a preallocated image allocated.
-func TestNothingIsLentOnBtrfs(t *testing.T) {
+func TestBtrfsSharesNothingWithTheJournalAndItsSubvolumesAreOne(t *testing.T) {
 	const size = 1 << 20
 	backing, dir := filepath.Join(t.TempDir(), "backing"), t.TempDir()
 	succeed(t, os.WriteFile(backing, nil, 0o600), os.Truncate(backing, 256<<20))
@@ -70,7 +69,12 @@ func TestNothingIsLentOnBtrfs(t *testing.T) {
 	applyAll(t, im, write(0, fill(size, 1)))
 	f := im.Lend([]record.Extent{{Hi: size}}, im.osFile().fileSystem)
 	defer im.EndLoan(f)
-	if lent := f != nil; lent || !im.Reflinks() {
-		t.Errorf("the image lends: %v, and reflinks writes: %v; want false and true", lent, im.Reflinks())
+	if lent := f != nil; lent || im.Reflinks() || CanWriteOnce(im.path, dir) == nil {
+		t.Errorf("the image lends: %v, and reflinks writes: %v", lent, im.Reflinks())
+	}
+	subvolume := filepath.Join(dir, "subvolume")
+	succeed(t, CanReflink(im.path, dir), exec.Command("btrfs", "subvolume", "create", subvolume).Run())
+	if a, b := SpaceNeedOf(dir, 0).FileSystem, SpaceNeedOf(subvolume, 0).FileSystem; a != b {
+		t.Errorf("the subvolumes have the file systems %d and %d", a, b)
 	}
 }

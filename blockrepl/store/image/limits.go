@@ -106,6 +106,16 @@ const (
 	// The skipped blocks count as unreadable, because a dead disk may take half a minute for each.
 	unreadableMax = 16
 
+	// An unreadable block is read again after each rereadPause. It is a bad sector once the disk has read other blocks, in
+	// otherPlaces parts of the image, through sectorTries such pauses in a row. After outageTries, the image fails if
+	// those reads fail too; if it has no other data to read, the block is bad. A change that new read errors have
+	// interrupted interruptionsMax times fails the image as well.
+	rereadPause      = time.Second
+	sectorTries      = 3
+	outageTries      = 30
+	otherPlaces      = 16
+	interruptionsMax = 32
+
 	// folioMax is the most that the page cache reads or fails as a whole, in bytes.
 	folioMax = 2 << 20
 

@@ -244,7 +244,7 @@ func (m *Mirror) read(p []byte, off int64) (err error) {
 	im := m.from
 	read := func() error {
 		return im.before(off, int64(len(p)), func() error {
-			data, err := im.readExtents(p, off, true)
+			data, err := im.readExtents(p, off)
 			clearBetween(p, off, data)
 			return err
 		})

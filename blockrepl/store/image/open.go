@@ -74,7 +74,7 @@ func Open(o Options) (*Image, error) {
 	if err != nil {
 		return nil, im.wrap("open", record.Extent{}, err)
 	}
-	im.reflinks.on.Store(o.ReflinkFrom != "" && im.disk.reflinksFrom(o.ReflinkFrom) == nil)
+	im.reflinks.on.Store(o.ReflinkFrom != "" && im.writesOnce(o.ReflinkFrom))
 	im.reflinks.refused = o.OnReflinkRefused
 	return im, nil
 }

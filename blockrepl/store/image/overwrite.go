@@ -23,7 +23,8 @@ func (im *Image) writing(x record.Extent, write func() error) error {
 }
 
 // rewrite retries a write of x that has returned err, if unreadable blocks nearby explain the failure. It first evicts
-// them from the page cache, and as a last resort overwrites them with zeroes. For any other failure it returns err.
+// them from the page cache, and as a last resort overwrites them with zeroes, once they are confirmed as bad sectors. For any
+// other failure it returns err.
 func (im *Image) rewrite(x record.Extent, err error, write func() error) error {
 	hindered := func() bool { return err != nil && !isNoSpace(err) && im.sums != nil && im.failed() == nil }
 	if !hindered() {
@@ -41,9 +42,11 @@ func (im *Image) rewrite(x record.Extent, err error, write func() error) error {
 	if !hindered() {
 		return err
 	}
-	im.bad.replace(repair.Set(places).Span(), nil) // read them again: only a fresh failure justifies overwriting a block
 	records := im.recordsIn(im.searchAll(places), x, unit)
 	if len(records) == 0 {
+		return err
+	}
+	if err := im.mayGiveUp(repair.Set(nil).With(records...)); err != nil {
 		return err
 	}
 	for _, r := range records {
@@ -155,7 +158,7 @@ func (im *Image) put(op string, p []byte, off int64) error {
 	switch {
 	case err == nil:
 		return nil
-	case isNoSpace(err):
+	case mayPass(err):
 		return im.wrap(op, x, err)
 	}
 	return im.fail(op, x, err)

@@ -67,29 +67,25 @@ func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 // ReadBefore is ReadAt for the caller of Apply, to read data that it is about to overwrite. It works even while changes
 // that a full disk left half applied block other reads. It first passes damage to Options.OnDamage and reads again,
 // except during a redo or after such changes, when intact blocks may differ from their checksums.
+//
+// The unreadable blocks of a DamageError are bad sectors: ReadBefore waits for a failure that passes. See Confirm.
 func (im *Image) ReadBefore(p []byte, off int64) error {
-	err := im.readBefore(p, off)
-	if err == nil || im.onDamage == nil || im.Redoing() || im.halt.Load() != nil {
+	read := func() error { return im.before(off, int64(len(p)), func() error { return im.read(p, off) }) }
+	err := read()
+	damage, damaged := errors.AsType[*DamageError](err)
+	if !damaged {
 		return err
 	}
-	if damage, ok := errors.AsType[*DamageError](err); ok {
+	if im.onDamage != nil && !im.Redoing() && im.halt.Load() == nil {
 		im.onDamage(damage, true)
-		return im.readBefore(p, off)
 	}
-	return err
-}
-
-// readBefore does the read of ReadBefore. If a block is unreadable, it tests the disk with an fsync, and fails the
-// image if that fails too. The caller would otherwise treat the block as lost, which is right for a bad sector, but a
-// disk that has failed as a whole may come back.
-func (im *Image) readBefore(p []byte, off int64) error {
-	err := im.before(off, int64(len(p)), func() error { return im.read(p, off) })
-	if damage, ok := errors.AsType[*DamageError](err); !ok || len(damage.Unreadable) == 0 {
+	return im.patiently(func() error {
+		err := read()
+		if damage, ok := errors.AsType[*DamageError](err); ok {
+			return cmp.Or(im.mayGiveUp(damage.Unreadable), err)
+		}
 		return err
-	}
-	im.syncing.Lock()
-	defer im.syncing.Unlock()
-	return cmp.Or(im.flush(), err)
+	})
 }
 
 // SegmentBefore returns the end of the run of data or the hole that starts at off, at most end. Like ReadBefore, it

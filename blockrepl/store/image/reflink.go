@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -44,8 +45,27 @@ func (im *Image) Reflinks() bool { return im.reflinks.on.Load() }
 func (im *Image) ReflinkFrom(dir string) {
 	im.reflinks.on.Store(false)
 	if dir != "" {
-		im.WithFile(func() { im.reflinks.on.Store(im.failed() == nil && im.disk.reflinksFrom(dir) == nil) })
+		im.WithFile(func() { im.reflinks.on.Store(im.failed() == nil && im.writesOnce(dir)) })
 	}
+}
+
+// writesOnce reports whether the image may share blocks with the journal in dir.
+func (im *Image) writesOnce(dir string) bool {
+	return checkNotBtrfs(dir) == nil && im.disk.reflinksFrom(dir) == nil
+}
+
+// CanWriteOnce is like CanReflink, for the journal in dir.
+func CanWriteOnce(path, dir string) error {
+	return cmp.Or(checkNotBtrfs(nearestDir(filepath.Join(dir, "file"))), CanReflink(path, dir))
+}
+
+// checkNotBtrfs refuses btrfs, which frees an extent only as a whole. One shared MiB would keep its dead neighbours allocated.
+func checkNotBtrfs(dir string) error {
+	var on unix.Statfs_t
+	if unix.Statfs(dir, &on) == nil && uint32(on.Type) == unix.BTRFS_SUPER_MAGIC {
+		return errors.New("shared blocks would waste space on btrfs")
+	}
+	return nil
 }
 
 // Reflinked returns the bytes that were reflinked since Open.

@@ -1,8 +1,7 @@
 package image
 
 import (
-	"bytes"
-
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -61,7 +60,10 @@ func (m *Mirror) reflinkEqual(relative *Image, write *Change) (shared []record.E
 		if err := relative.disk.readAt(theirs, write.Off); err != nil {
 			return err
 		}
-		for _, x := range equalBlocks(theirs, write.Data, write.Off) {
+		for x, same := range blockrun.Equal(theirs, write.Data, write.Off, BlockBytes) {
+			if !same {
+				continue
+			}
 			err := m.to.withWriteLock("share", x.Lo, x.Len(), func(_, _ int64) error {
 				return m.to.disk.reflink(&Origin{File: d.f, Off: x.Lo}, x.Lo, x.Len())
 			})
@@ -73,15 +75,4 @@ func (m *Mirror) reflinkEqual(relative *Image, write *Change) (shared []record.E
 		return nil
 	})
 	return shared
-}
-
-// equalBlocks returns the extents of whole blocks in which a and b are equal. Both buffers begin at image offset off,
-// and b is at least as long as a.
-func equalBlocks(a, b []byte, off int64) (list []record.Extent) {
-	for at := int64(0); at < int64(len(a)); at += BlockBytes {
-		if bytes.Equal(a[at:at+BlockBytes], b[at:at+BlockBytes]) {
-			list = joined(list, record.Extent{Lo: off + at, Hi: off + at + BlockBytes})
-		}
-	}
-	return list
 }

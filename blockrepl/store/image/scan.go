@@ -193,7 +193,7 @@ func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, of
 // and zeroes the rest of p. If there are none, it leaves p untouched.
 func (im *Image) readPiece(op string, p []byte, off int64) (stored []record.Extent, err error) {
 	err = im.reading(op, off, int64(len(p)), func() (err error) {
-		stored, err = im.readExtents(p, off, true)
+		stored, err = im.readExtents(p, off)
 		return err
 	})
 	if len(stored) > 0 {

@@ -134,7 +134,7 @@ func ReleaseSetAside(dir string) {
 		return
 	}
 	defer unix.Close(fd)
-	if int64(on.Bavail)*int64(on.Bsize) < syncBelow {
+	if FreeBytes(&on) < syncBelow {
 		_ = unix.Syncfs(fd) // an error can be ignored: each file's own fsync still reports a lost write
 	}
 	if on.Type == unix.XFS_SUPER_MAGIC {

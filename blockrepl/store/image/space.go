@@ -82,10 +82,22 @@ func spaceNeedOf(size int64, st *unix.Stat_t, fs *unix.Statfs_t) SpaceNeed {
 		// A file longer than its volume may have its blocks beyond the volume's end.
 		Left:       max(0, max(size, st.Size)-st.Blocks*512),
 		Spare:      spareOf(int64(fs.Type)),
-		FileSystem: st.Dev,
+		FileSystem: FileSystemID(st, fs),
 		Total:      int64(fs.Blocks) * fs.Frsize,
 	}
 }
+
+// FileSystemID returns a number that is equal for the files of one file system. Each btrfs subvolume has a device number
+// of its own, so the result for btrfs is the half of the file system's id that the subvolumes share.
+func FileSystemID(st *unix.Stat_t, fs *unix.Statfs_t) uint64 {
+	if uint32(fs.Type) == unix.BTRFS_SUPER_MAGIC {
+		return 1<<63 | uint64(uint32(fs.Fsid.Val[0]))
+	}
+	return st.Dev
+}
+
+// FreeBytes returns the space of a file system that any user may take.
+func FreeBytes(fs *unix.Statfs_t) int64 { return int64(fs.Bavail) * int64(fs.Frsize) }
 
 // spareOf returns SpaceNeed.Spare for a file system's magic number, which depends on whether it overwrites in place.
 // ext4 and tmpfs do, and ext4 reserves its own blocks for the extents of preallocated space. XFS does unless the

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -30,6 +31,8 @@ type sumState struct {
 	edges   map[int64]*edge
 	partial bool // the current group changes some block only in part
 	used    bool // checksums were computed for some change since Open
+	// unconfirmed is set if one of the edges is unreadable, and its failure may yet pass.
+	unconfirmed bool
 
 	// drafts holds a patch with all redone writes for each of the first suspects, in case the block turns out to be damaged.
 	drafts map[int64]*sums.Patch
@@ -65,6 +68,7 @@ func (im *Image) sumGroup(group []Change) {
 	s.updates = s.updates[:0]
 	s.values = s.values[:0]
 	s.partial = false
+	s.unconfirmed = false
 	s.used = true
 	for i := range group {
 		c := &group[i]
@@ -188,9 +192,33 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	if e.unreadable != nil {
 		clear(p)
 		e.unread = e.stored
+		if im.mayGiveUp(repair.Set{x}) != nil {
+			im.sumState.unconfirmed = true
+			return e
+		}
 	}
 	im.judgeEdge(block, e)
 	return e
+}
+
+// checkEdges returns an *unconfirmedError if the current group would give up a block whose failure may yet pass. It then
+// forgets the edges, so that the next try reads them again.
+func (im *Image) checkEdges() error {
+	s := &im.sumState
+	if !s.unconfirmed {
+		return nil
+	}
+	var unreadable repair.Set
+	for b, e := range s.edges {
+		if e.unreadable != nil {
+			unreadable = unreadable.With(im.extentOf(b, b+1))
+		}
+	}
+	if len(unreadable) == 0 {
+		return nil // a later change of the group replaces the whole block
+	}
+	clear(s.edges)
+	return &unconfirmedError{unreadable}
 }
 
 // judgeEdge gives a patch to a block that is unreadable or differs from its checksum. It marks the block as bad, unless
@@ -308,7 +336,7 @@ func (im *Image) finishEdges() (err error) {
 			im.sums.Set(sums.Update{Lo: b, Hi: b + 1, Fill: e.unread})
 			im.sums.Sync()
 		}
-		if e.damaged && !e.right {
+		if e.damaged && !e.right && !isUnconfirmed(err) {
 			s.note(x, e.unreadable)
 		}
 		e.damaged = false
@@ -317,7 +345,7 @@ func (im *Image) finishEdges() (err error) {
 			delete(s.edges, b)
 		}
 	}
-	if len(s.edges) > edgesMax {
+	if len(s.edges) > edgesMax || isUnconfirmed(err) { // the next try then reads and reports the blocks again
 		clear(s.edges)
 	}
 	return err
@@ -352,7 +380,10 @@ func (im *Image) settle() {
 			continue // the volume has shrunk
 		}
 		if damage := im.readBlocks(p[:x.Len()], x.Lo, im.fetch); damage != nil && im.failed() == nil {
-			damaged = append(damaged, b)
+			// The checksum of a block that is not in doubt covers all writes, and stays for when the block is readable again.
+			if _, doubted := s.doubted[b]; doubted || damage.Cause == nil {
+				damaged = append(damaged, b)
+			}
 			s.note(x, damage.Cause)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/sys/unix"
 
@@ -181,30 +182,32 @@ func (f *badSector) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func TestPartialWriteOfADamagedBlockMarksItBad(t *testing.T) {
-	f := &badSector{}
-	var told []*DamageError
-	im := summed(at(t, Options{Size: 4 * block, OpenFile: func() (File, error) { return f, nil },
-		OnDamage: func(d *DamageError, _ bool) { told = append(told, d) }}))
-	model := fill(4*block, 1)
-	applyAll(t, im, write(0, model))
-	rot(t, im, 100)
-	f.bad = blocks(2, 3)
-	p := make([]byte, 4*block)
-	if err := im.ReadAt(p, 0); !errors.Is(err, syscall.EIO) {
-		t.Fatalf("got %v, want EIO", err)
-	}
-	applyAll(t, im, write(sector, fill(sector, 1)), write(2*block, fill(sector, 1)))
-	if len(told) != 1 || !slices.Equal(told[0].Wrong, []record.Extent{blocks(0, 1)}) || !slices.Equal(told[0].Unreadable, []record.Extent{blocks(2, 3)}) {
-		t.Fatalf("OnDamage got %v", told)
-	}
-	wantDamage(t, im.ReadAt(p, 0), blocks(0, 1), blocks(2, 3))
-	if d, _ := im.Digest(0, im.Size()); d.Bad != 2 {
-		t.Fatalf("digest %+v, want 2 bad blocks", d)
-	}
-	for off := int64(0); off < 3*block; off += sector {
-		applyAll(t, im, write(off, fill(sector, 1)))
-	}
-	wantWhole(t, im, model)
+	synctest.Test(t, func(t *testing.T) {
+		f := &badSector{}
+		var told []*DamageError
+		im := summed(at(t, Options{Size: 4 * block, OpenFile: func() (File, error) { return f, nil },
+			OnDamage: func(d *DamageError, _ bool) { told = append(told, d) }}))
+		model := fill(4*block, 1)
+		applyAll(t, im, write(0, model))
+		rot(t, im, 100)
+		f.bad = blocks(2, 3)
+		p := make([]byte, 4*block)
+		if err := im.ReadAt(p, 0); !errors.Is(err, syscall.EIO) {
+			t.Fatalf("got %v, want EIO", err)
+		}
+		applyAll(t, im, write(sector, fill(sector, 1)), write(2*block, fill(sector, 1)))
+		if len(told) != 1 || !slices.Equal(told[0].Wrong, []record.Extent{blocks(0, 1)}) || !slices.Equal(told[0].Unreadable, []record.Extent{blocks(2, 3)}) {
+			t.Fatalf("OnDamage got %v", told)
+		}
+		wantDamage(t, im.ReadAt(p, 0), blocks(0, 1), blocks(2, 3))
+		if d, _ := im.Digest(0, im.Size()); d.Bad != 2 {
+			t.Fatalf("digest %+v, want 2 bad blocks", d)
+		}
+		for off := int64(0); off < 3*block; off += sector {
+			applyAll(t, im, write(off, fill(sector, 1)))
+		}
+		wantWhole(t, im, model)
+	})
 }
 
 // Bug: a disk that was away for a moment cost the snapshots a block.

@@ -30,9 +30,10 @@ type badBlocks struct {
 
 // knownBad is an immutable set of unreadable blocks, which is remembered until a deadline.
 type knownBad struct {
-	blocks repair.Set
-	cause  error // of the latest failure
-	until  time.Time
+	blocks    repair.Set
+	confirmed repair.Set // the bad sectors that Image.Confirm has found
+	cause     error      // of the latest failure
+	until     time.Time
 }
 
 // current returns the blocks that are known to be unreadable. It returns none once the last failure is older than
@@ -61,17 +62,31 @@ func (b *badBlocks) replace(x record.Extent, found *DamageError) {
 	if k.blocks.Overlaps(x) {
 		k.blocks = k.blocks.Without(x)
 	}
+	readable := repair.Set{x}
 	if found != nil {
 		if len(k.blocks) >= badExtentsMax {
 			k.blocks = nil
 		}
-		k = knownBad{k.blocks.With(found.Unreadable...), found.Cause, time.Now().Add(badKept)}
+		k = knownBad{k.blocks.With(found.Unreadable...), k.confirmed, found.Cause, time.Now().Add(badKept)}
+		readable = readable.Without(found.Unreadable...)
 	}
-	if len(k.blocks) == 0 {
+	k.confirmed = k.confirmed.Without(readable...)
+	if len(k.blocks) == 0 && len(k.confirmed) == 0 {
 		b.known.Store(nil)
 	} else {
 		b.known.Store(&k)
 	}
+}
+
+// confirm remembers that blocks are bad sectors, until they are written or a read of them succeeds.
+func (b *badBlocks) confirm(blocks repair.Set, cause error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	k := b.current()
+	if len(k.confirmed) >= badExtentsMax {
+		k.confirmed = nil
+	}
+	b.known.Store(&knownBad{k.blocks, k.confirmed.With(blocks...), cause, time.Now().Add(badKept)})
 }
 
 // widened rounds the start of x down, and its end up, to multiples of unit.

@@ -45,7 +45,6 @@ func TestBadSectorIsNotReadAgainAndAgain(t *testing.T) {
 		p := make([]byte, len(model))
 		for range 5 {
 			wantDamage(t, im.ReadAt(p, 0), f.bad)
-			wantDamage(t, im.ReadBefore(p, 0), f.bad)
 			_, err := im.HashBlocks(nil, 0, im.Size(), 16*block)
 			wantDamage(t, err, f.bad)
 		}
@@ -55,6 +54,13 @@ func TestBadSectorIsNotReadAgainAndAgain(t *testing.T) {
 		found, err := im.Inspect(p, 0, true)
 		if wantDamage(t, found.Damage, f.bad); err != nil || f.tries != 3 {
 			t.Fatalf("a scrub must ask once: %d tries, %v", f.tries, err)
+		}
+
+		for range 5 {
+			wantDamage(t, im.ReadBefore(p, 0), f.bad)
+		}
+		if want := 3 + 1 + sectorTries; f.tries != want {
+			t.Fatalf("the sector must be confirmed once: %d tries, want %d", f.tries, want)
 		}
 
 		bad := f.bad
@@ -79,48 +85,52 @@ func TestBlocksAfterABadRecordAreReadable(t *testing.T) {
 }
 
 func TestBadRecordIsRestoredBlockByBlock(t *testing.T) {
-	for _, unit := range []int64{16 << 10, 128 << 10} {
-		im, f, model, _ := onBadRecord(t, unit)
-		for bad := f.bad; bad.Lo < bad.Hi; bad.Lo += block {
-			wantDamage(t, im.ReadAt(make([]byte, len(model)), 0), bad)
-			if done, err := im.Restore(fill(block, 1), bad.Lo); !done {
-				t.Fatalf("block at %d: %v", bad.Lo, err)
+	synctest.Test(t, func(t *testing.T) {
+		for _, unit := range []int64{16 << 10, 128 << 10} {
+			im, f, model, _ := onBadRecord(t, unit)
+			for bad := f.bad; bad.Lo < bad.Hi; bad.Lo += block {
+				wantDamage(t, im.ReadAt(make([]byte, len(model)), 0), bad)
+				if done, err := im.Restore(fill(block, 1), bad.Lo); !done {
+					t.Fatalf("block at %d: %v", bad.Lo, err)
+				}
 			}
+			wantWhole(t, im, model)
 		}
-		wantWhole(t, im, model)
-	}
+	})
 }
 
 func TestSmallWriteIntoABadRecordCostsOnlyThatRecord(t *testing.T) {
-	const unit = 128 << 10
-	const lo, hi = 2 * unit, 3 * unit
-	for name, c := range map[string]struct {
-		change Change
-		lost   record.Extent
-	}{
-		"block":  {write(lo, fill(block, 2)), record.Extent{Lo: lo + block, Hi: hi}},
-		"sector": {write(lo+sector, fill(sector, 2)), record.Extent{Lo: lo, Hi: hi}},
-		"across": {write(hi-block, fill(unit, 2)), record.Extent{Lo: lo, Hi: hi - block}},
-		"zeroes": {zero(0, lo+block), record.Extent{Lo: lo + block, Hi: hi}},
-	} {
-		for _, withSums := range []bool{true, false} {
-			im, _, model, told := onBadRecord(t, unit)
-			if !withSums {
-				succeed(t, im.Forget(0, im.Size()))
-			}
-			applyAll(t, im, c.change)
-			replay(model, []Change{c.change})
-			p := make([]byte, len(model))
-			wantDamage(t, im.ReadAt(p, 0), c.lost)
-			if want := []record.Extent{{Lo: lo, Hi: hi}}; !slices.Equal(*told, want) {
-				t.Errorf("%s: reported %v, want %v", name, *told, want)
-			}
-			succeed(t, im.Repair(c.lost.Lo, model[c.lost.Lo:c.lost.Hi]), im.ReadAt(p, 0))
-			if !bytes.Equal(p, model) {
-				t.Errorf("%s: the image differs after the repair", name)
+	synctest.Test(t, func(t *testing.T) {
+		const unit = 128 << 10
+		const lo, hi = 2 * unit, 3 * unit
+		for name, c := range map[string]struct {
+			change Change
+			lost   record.Extent
+		}{
+			"block":  {write(lo, fill(block, 2)), record.Extent{Lo: lo + block, Hi: hi}},
+			"sector": {write(lo+sector, fill(sector, 2)), record.Extent{Lo: lo, Hi: hi}},
+			"across": {write(hi-block, fill(unit, 2)), record.Extent{Lo: lo, Hi: hi - block}},
+			"zeroes": {zero(0, lo+block), record.Extent{Lo: lo + block, Hi: hi}},
+		} {
+			for _, withSums := range []bool{true, false} {
+				im, _, model, told := onBadRecord(t, unit)
+				if !withSums {
+					succeed(t, im.Forget(0, im.Size()))
+				}
+				applyAll(t, im, c.change)
+				replay(model, []Change{c.change})
+				p := make([]byte, len(model))
+				wantDamage(t, im.ReadAt(p, 0), c.lost)
+				if want := []record.Extent{{Lo: lo, Hi: hi}}; !slices.Equal(*told, want) {
+					t.Errorf("%s: reported %v, want %v", name, *told, want)
+				}
+				succeed(t, im.Repair(c.lost.Lo, model[c.lost.Lo:c.lost.Hi]), im.ReadAt(p, 0))
+				if !bytes.Equal(p, model) {
+					t.Errorf("%s: the image differs after the repair", name)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestFailedWriteGivesUpNoReadableBlock(t *testing.T) {

@@ -88,15 +88,17 @@ func (im *Image) withWriteLock(op string, off, n int64, alter func(lo, hi int64)
 
 // exclusively is withWriteLock for a caller that may change nothing. alter must drop the edges of the blocks that it changes.
 func (im *Image) exclusively(op string, off, n int64, alter func(lo, hi int64) error) error {
-	im.changing.Lock()
-	defer im.finishChange()
-	s := stripesOf(off, n)
-	im.locks.lock(s)
-	defer im.locks.unlock(s)
-	if err := im.readable(op, off, n); err != nil {
-		return err
-	}
-	return alter(blocksOf(off, n))
+	return im.patiently(func() error {
+		im.changing.Lock()
+		defer im.finishChange()
+		s := stripesOf(off, n)
+		im.locks.lock(s)
+		defer im.locks.unlock(s)
+		if err := im.readable(op, off, n); err != nil {
+			return err
+		}
+		return alter(blocksOf(off, n))
+	})
 }
 
 // setSums applies updates to the image's checksum table. It does nothing if the image has none.

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -128,11 +129,10 @@ func (im *Image) mapBlocks(off, end int64) (Segment, error) {
 	return Segment{Extent: record.Extent{Lo: off, Hi: to}, Hole: hole, Zero: hole}, err
 }
 
-// extentsIn returns, for a short range x, all extents that Data would yield, or Stored if withZeroes is set. The caller
-// holds the stripe locks of x.
-func (im *Image) extentsIn(x record.Extent, withZeroes bool) (list []record.Extent, err error) {
+// extentsIn returns, for a short range x, all extents that Stored would yield. The caller holds the stripe locks of x.
+func (im *Image) extentsIn(x record.Extent) (list []record.Extent, err error) {
 	for x.Len() > 0 {
-		found, err := im.firstExtent(x, extentMax, withZeroes)
+		found, err := im.firstExtent(x, extentMax, true)
 		if err != nil || found.Len() == 0 {
 			return list, err
 		}
@@ -142,24 +142,9 @@ func (im *Image) extentsIn(x record.Extent, withZeroes bool) (list []record.Exte
 	return list, nil
 }
 
-// ReadData is like ReadAt, but reads only the extents that may hold non-zero bytes (see Data), and returns them. It
-// does not touch the rest of p. After a DamageError the list is still complete, and p is valid outside the damaged
-// blocks.
-func (im *Image) ReadData(p []byte, off int64) (list []record.Extent, err error) {
-	err = im.readWithRepair(func() error {
-		list = nil
-		return im.reading("read", off, int64(len(p)), func() (err error) {
-			list, err = im.readExtents(p, off, false)
-			return err
-		})
-	})
-	return list, err
-}
-
-// readExtents reads into p the extents that Data would yield, or Stored if withZeroes is set, and returns them. The
-// caller holds the stripe locks.
-func (im *Image) readExtents(p []byte, off int64, withZeroes bool) ([]record.Extent, error) {
-	list, err := im.extentsIn(extentAt(p, off), withZeroes)
+// readExtents reads into p the extents that Stored would yield, and returns them. The caller holds the stripe locks.
+func (im *Image) readExtents(p []byte, off int64) ([]record.Extent, error) {
+	list, err := im.extentsIn(extentAt(p, off))
 	if err != nil {
 		return nil, err
 	}
@@ -208,19 +193,23 @@ func clearBetween(p []byte, off int64, list []record.Extent) {
 // Writes returns the changes that store p at off. Blocks of zeroes become trims if trims is set, and are left out
 // otherwise.
 func Writes(p []byte, off int64, trims bool) (list []Change) {
-	blockAt := func(at int) []byte { return p[at:min(at+BlockBytes-int((off+int64(at))%BlockBytes), len(p))] }
-	for lo := 0; lo < len(p); {
-		zero := record.IsZero(blockAt(lo))
-		hi := lo + len(blockAt(lo))
-		for hi < len(p) && record.IsZero(blockAt(hi)) == zero {
-			hi += len(blockAt(hi))
-		}
+	for x, zero := range blockrun.Zeroes(p, off) {
 		if !zero {
-			list = append(list, Change{Kind: record.KindWrite, Off: off + int64(lo), Len: int64(hi - lo), Data: p[lo:hi]})
+			list = append(list, Change{Kind: record.KindWrite, Off: x.Lo, Len: x.Len(), Data: p[x.Lo-off : x.Hi-off]})
 		} else if trims {
-			list = append(list, Change{Kind: record.KindTrim, Off: off + int64(lo), Len: int64(hi - lo)})
+			list = append(list, Change{Kind: record.KindTrim, Off: x.Lo, Len: x.Len()})
 		}
-		lo = hi
+	}
+	return list
+}
+
+// Differences returns the changes that turn the bytes have, which lie at off, into want. They leave equal blocks of blockBytes
+// untouched, and blocks of zeroes become trims.
+func Differences(have, want []byte, off, blockBytes int64) (list []Change) {
+	for x, same := range blockrun.Equal(want, have, off, blockBytes) {
+		if !same {
+			list = append(list, Writes(want[x.Lo-off:x.Hi-off], x.Lo, true)...)
+		}
 	}
 	return list
 }

@@ -67,10 +67,8 @@ func TestWalkPassesOverNothingButZeroes(t *testing.T) {
 				}
 			}
 			p := fill(x.Len(), 0xee)
-			list, err := im.ReadData(p, x.Lo)
-			clearBetween(p, x.Lo, list)
-			if err != nil || !bytes.Equal(p, model[x.Lo:x.Hi]) {
-				t.Fatalf("ReadData of %v differs (%v)", x, err)
+			if err := im.ReadSparse(p, x.Lo); err != nil || !bytes.Equal(p, model[x.Lo:x.Hi]) {
+				t.Fatalf("ReadSparse of %v differs (%v)", x, err)
 			}
 		}
 	})
@@ -97,8 +95,6 @@ func TestWalkHidesNoDamage(t *testing.T) {
 	wantExtents(t, im.Data(all, 0), blocks(1, 2), blocks(10, 11))
 	wantExtents(t, im.Stored(all, 0), blocks(1, 2), blocks(10, 11), blocks(20, 21))
 	p := make([]byte, all.Len())
-	_, err := im.ReadData(p, 0)
-	wantDamage(t, err, blocks(1, 2), blocks(10, 11))
 	for _, fromDisk := range []bool{false, true} {
 		found, err := im.Inspect(p, 0, fromDisk)
 		succeed(t, err)
@@ -128,7 +124,6 @@ func TestReadersOfScatteredBlocksCostTheirData(t *testing.T) {
 			return err
 		},
 		"ReadSparse": func(im *Image) error { return im.ReadSparse(make([]byte, near), 0) },
-		"ReadData":   func(im *Image) error { _, err := im.ReadData(make([]byte, near), 0); return err },
 		"Inspect":    func(im *Image) error { _, err := im.Inspect(make([]byte, near), 0, false); return err },
 		"HashBlocks": func(im *Image) error { _, err := im.HashBlocks(nil, 0, near, 64<<10); return err },
 		"IsZero":     func(im *Image) error { _, err := im.IsZero(size/2+block, size/2-block); return err },

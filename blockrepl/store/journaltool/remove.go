@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/journal"
@@ -137,7 +138,7 @@ func refuseActive(data string, log *datadir.NamedLog) error {
 	for _, e := range list {
 		if e.UUID == log.Log.Volume() && !e.IsRemoved() {
 			return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("journal remove: refused: the server has the volume %q", log.Name),
-				Next: "start the server, then: blockrepl volume remove " + log.Name}
+				Next: "start the server, then: " + finding.Run("volume remove", log.Name).Text}
 		}
 	}
 	return nil

@@ -131,7 +131,7 @@ func MayGo(c Case) *Objection {
 		}
 	}
 	// Some copy in sync must have all named snapshots. The holder's own report counts only if it has the only such
-	// copy, because a copy that release 0.4.0 has just resynced may not know yet which snapshots it lacks. A found
+	// copy, because a copy that was just resynced may not know yet which snapshots it lacks. A found
 	// image is exempt, because SoleSnapshots covers it.
 	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool {
 		return (r.Server != c.Holder || len(copies) == 1) && !r.isOutOfSync() && c.lacks(&r) == 0
@@ -158,12 +158,12 @@ func MayGo(c Case) *Objection {
 func (c *Case) lacks(r *Report) int {
 	witness := c.HolderIsWitness()
 	switch {
-	case r.Bookmarks == nil:
+	case r.Snapshots == nil:
 		return 0
 	case c.Kind == FormerCopy, c.Kind == FailedCopy && witness:
-		return r.Bookmarks.Missing
+		return r.Snapshots.Missing
 	}
-	return r.Bookmarks.Missing - len(r.Bookmarks.Lost)
+	return r.Snapshots.Missing - len(r.Snapshots.Lost)
 }
 
 // rebuilding reports whether the image's holder is meant to have a copy of the volume, and that copy is not complete

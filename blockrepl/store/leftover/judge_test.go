@@ -21,10 +21,10 @@ func intact(kind Kind) Case {
 
 func TestImageGoesOnlyIfAllItMayHaveIsIntactElsewhere(t *testing.T) {
 	const a, b, c = 0, 1, 2
-	lack := func(st client.BookmarkStatus, at ...int) func(*Case) {
+	lack := func(st client.SnapshotStatus, at ...int) func(*Case) {
 		return func(k *Case) {
 			for _, i := range at {
-				k.Reports[i].Bookmarks = &st
+				k.Reports[i].Snapshots = &st
 			}
 		}
 	}
@@ -47,11 +47,11 @@ func TestImageGoesOnlyIfAllItMayHaveIsIntactElsewhere(t *testing.T) {
 				k.Reports[i].Scrub.Unchecked = true
 			}
 		}, "of"},
-		{"one copy fetches a snapshot", lack(client.BookmarkStatus{Missing: 1}, c), ""},
-		{"only the holder misses no snapshot", lack(client.BookmarkStatus{Missing: 1}, b, c), "cof"},
-		{"no member has a snapshot", lack(client.BookmarkStatus{Missing: 1, Lost: []string{"x"}}, a, b, c), "f"},
+		{"one copy fetches a snapshot", lack(client.SnapshotStatus{Missing: 1}, c), ""},
+		{"only the holder misses no snapshot", lack(client.SnapshotStatus{Missing: 1}, b, c), "cof"},
+		{"no member has a snapshot", lack(client.SnapshotStatus{Missing: 1, Lost: []string{"x"}}, a, b, c), "f"},
 		{"a copy answered while it was still the witness", func(k *Case) {
-			lack(client.BookmarkStatus{Missing: 1}, b)(k)
+			lack(client.SnapshotStatus{Missing: 1}, b)(k)
 			k.Reports[c].InSync = []string{"b"}
 		}, "cof"},
 		{"the holder resyncs", resyncing, "o"},
@@ -75,7 +75,7 @@ func TestImageGoesOnlyIfAllItMayHaveIsIntactElsewhere(t *testing.T) {
 
 func TestFormerCopyWithASnapshotIsAdvisedToRejoin(t *testing.T) {
 	master := Report{Server: "a", VolumeStatus: client.VolumeStatus{Role: "master", State: client.StateDegraded, InSync: []string{"a"}}}
-	master.Bookmarks = &client.BookmarkStatus{Missing: 1}
+	master.Snapshots = &client.SnapshotStatus{Missing: 1}
 	im := Image{Kind: FormerCopy, Title: "the former copy", Rejoin: finding.Run("volume member add", "db", "b"), Delete: finding.Run("volume remove", "db")}
 	k := Manager{examinations: map[string]examination{"": {Image: im, objection: MayGo(Case{Kind: FormerCopy, Holder: "b", Reports: []Report{master}})}}}
 	if _, next := k.Troubles(); !strings.Contains(next.Text, im.Rejoin.Text) || len(next.Steps) != 1 {

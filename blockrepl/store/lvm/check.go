@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: the check command. Does: compares the symbolic links in the image directory with the logical volumes, and
@@ -52,7 +54,7 @@ func (s *Store) Check() (problems []error, notes []string) {
 		volumes := s.listings[vg].volumes
 		for _, name := range slices.Sorted(maps.Keys(volumes)) {
 			if lv := (Name{vg, name}); volumes[name].has(s.tag) && !linked[lv] {
-				notes = append(notes, fmt.Sprintf("logical volume %s is from another data directory, and may be the last image of its volume; `blockrepl status` says what to do with it", lv))
+				notes = append(notes, fmt.Sprintf("logical volume %s is from another data directory, and may be the last image of its volume; `%v` says what to do with it", lv, finding.Run("status")))
 			}
 		}
 	}

@@ -11,7 +11,7 @@ type Image struct {
 // almost none of their blocks.
 //
 // Blocks that the images may share only with each other, as a template and its clone do, count half for each
-// image. Otherwise deleting either image would seem to free nothing, and both would stay while snapshots are deleted.
+// image. Otherwise deleting either image would seem to free nothing, and both would stay while writes wait.
 func ImageOffers(class Class, images []Image) (list []Offer) {
 	var shared int64
 	for _, im := range images {

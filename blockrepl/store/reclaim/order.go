@@ -3,12 +3,11 @@
 //	free space     what goes
 //	below Ample    unused journal files; former copies; history; automatic snapshots
 //	               records for absent servers, then for those catching up: the master drops them (replica/space.go)
-//	below Scarce   the contents of removed snapshots, if a compaction fits; then the records of changed blocks;
-//	               then removed volumes, if that may save a named snapshot; then named snapshots that are not held
+//	below Scarce   this server's copies of removed volumes; commands refuse new snapshots
 //	below Need     nothing: clients wait, and the disk counts as full
 //
-// Within a class, the volume that can free the most space goes first. Data whose deletion would free almost nothing
-// is kept. Before a volume loses anything, the projects that are beyond their bound give up their excess.
+// A named snapshot is never deleted for space. Within a class, the volume that can free the most space goes first. Data
+// whose deletion would free almost nothing is kept.
 //
 // Records for absent servers are kept longer than history, because a history that fills its disk holds the free space
 // at Ample for good. Every reboot of a peer would otherwise cost a resync.
@@ -22,32 +21,14 @@ const (
 	Former    Class = iota + 1 // the copy of a healthy volume that has moved away
 	History                    // the records between automatic snapshots
 	Automatic                  // automatic snapshots
-	Changes                    // the record of changed blocks, without which a resync or a full backup reads the whole image
-	Removed                    // removed volumes, which can then no longer be undeleted
-	Named                      // named snapshots that are not held
-	// Coming is space that a volume is about to free without losing data. The Reclaimer cannot accept such an offer,
-	// but it deletes no named snapshot while one exists.
-	Coming
-)
-
-// Excess says whether data lies beyond the bound of its project.
-type Excess int
-
-// The degrees of excess.
-const (
-	Within Excess = iota
-	// Tolerated data exceeds a bound that has come with an upgrade. It goes first, but only once its class is due.
-	Tolerated
-	// Beyond data goes in the place of any other volume's data, whatever its class.
-	Beyond
+	Removed                    // this server's copies of removed volumes
 )
 
 // Offer describes the data of one class that one volume could delete to free space.
 type Offer struct {
-	Class  Class
-	Excess Excess
-	Bytes  int64 // the space that deleting all of the data would free
-	InLog  bool  // the data is records, which may lie on another disk than the rest of the store
+	Class Class
+	Bytes int64 // the space that deleting all of the data would free
+	InLog bool  // the data is records, which may lie on another disk than the rest of the store
 	// Give deletes the oldest part of the data, and reports whether it could. It may wait for a few seconds.
 	Give func() bool
 }
@@ -71,7 +52,7 @@ const (
 	scarceMargin = 80 << 20
 )
 
-// Scarce returns the free space below which named snapshots are deleted.
+// Scarce returns the free space below which removed volumes are deleted, and new snapshots are refused.
 func (d Disk) Scarce() int64 { return d.Need + scarceMargin }
 
 // Ample returns the free space below which history is deleted.
@@ -79,33 +60,18 @@ func (d Disk) Ample() int64 { return max(ampleReserves*d.Reserve, d.Scarce()) }
 
 // worthDeleting reports whether an offer frees enough space to be worth deleting its data.
 func (d Disk) worthDeleting(o Offer) bool {
-	if o.Class == Named || o.Class == Removed {
+	if o.Class == Removed {
 		return o.Bytes > d.Reserve/16
 	}
 	return o.Bytes > d.Reserve/256
 }
 
-// next returns the index of the offer to accept first: the largest of the lowest class, up to the class last, or
-// a project's excess in its place. It returns -1 if there is none.
+// next returns the index of the offer to accept first: the largest of the lowest class, up to the class last. It returns
+// -1 if there is none.
 func (d Disk) next(offers []Offer, last Class) int {
-	due := d.first(offers, func(o Offer) bool { return o.Class <= last })
-	if due < 0 || offers[due].Class == Former {
-		return due
-	}
-	if offers[due].Class == Changes { // they are nobody's data, so they still go before a tolerated snapshot
-		last = Changes
-	}
-	if excess := d.first(offers, func(o Offer) bool { return o.Excess == Beyond || o.Excess == Tolerated && o.Class <= last }); excess >= 0 {
-		return excess
-	}
-	return due
-}
-
-// first returns the index of the largest offer of the lowest class among those that may go, or -1.
-func (d Disk) first(offers []Offer, mayGo func(Offer) bool) int {
 	best := -1
 	for i, o := range offers {
-		if !mayGo(o) || !d.worthDeleting(o) {
+		if o.Class > last || !d.worthDeleting(o) {
 			continue
 		}
 		if best < 0 || o.Class < offers[best].Class || o.Class == offers[best].Class && o.Bytes > offers[best].Bytes {

@@ -1,21 +1,20 @@
 package reclaim
 
-// Outlook shows how far a store is from dropping named snapshots, or from being full because of held ones.
+// Outlook shows how far a store is from being full, and what its snapshots take.
 type Outlook struct {
 	Disk
 	All    int64 // bytes of old contents that all snapshots take
 	Named  int64 // bytes of old contents that named snapshots take
-	Yields int64 // bytes that are deleted before any named snapshot: records and automatic snapshots
-	// Largest is the volume whose named snapshots take the most, and Held tells whether any snapshot is held.
+	Yields int64 // bytes that the server frees by itself: records and automatic snapshots
+	// Largest is the volume whose named snapshots take the most.
 	Largest string
-	Held    bool
 
 	volume      string
 	bytes, most int64 // bytes of named snapshots: of the volume last added, and of Largest
 }
 
 // Add adds one snapshot to the totals. The snapshots of one volume must be added one after the other.
-func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
+func (o *Outlook) Add(volume string, bytes int64, automatic bool) {
 	o.All += bytes
 	if automatic {
 		o.Yields += bytes
@@ -26,7 +25,6 @@ func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
 		o.bytes = 0
 	}
 	o.Named += bytes
-	o.Held = o.Held || held
 	o.bytes += bytes
 	if o.bytes > o.most {
 		o.Largest = volume
@@ -34,12 +32,11 @@ func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
 	}
 }
 
-// Left returns how many more bytes the disk can take before a named snapshot is deleted.
+// Left returns how many more bytes the disk can take before its space is scarce.
 func (o *Outlook) Left() int64 { return max(0, o.Free+o.Yields-o.Scarce()) }
 
-// AtRisk reports whether the operator should act, because named snapshots may soon be deleted for space. They must be
-// large enough to be worth deleting, and Left must be less than a tenth of the disk, half of their size, or the
-// journal's reserve.
+// AtRisk reports whether named snapshots may soon fill the disk. They must be large enough to be worth removing, and Left
+// must be less than a tenth of the disk, half of their size, or the journal's reserve.
 func (o *Outlook) AtRisk() bool {
-	return o.worthDeleting(Offer{Class: Named, Bytes: o.Named}) && o.Left() < max(o.Total/10, o.Named/2, o.Reserve)
+	return o.Named > o.Reserve/16 && o.Left() < max(o.Total/10, o.Named/2, o.Reserve)
 }

@@ -15,7 +15,7 @@ const (
 	every = 250 * time.Millisecond
 	// idleFor is the pause after a check that found space short, but deleted nothing.
 	idleFor = time.Second
-	// grace is how long space must stay scarce before a named snapshot is deleted. The delay gives a checkpoint, the
+	// grace is how long a removed volume stays on a disk whose space is scarce. The delay gives a checkpoint, the
 	// journal's cleanup and the master's dropping of records for absent servers time to free space first.
 	grace = 2 * time.Second
 	// tidyEvery is the least time between two requests that the journal free its unused files. The requests are rare
@@ -42,8 +42,8 @@ type Reclaimer struct {
 	credit  credit
 
 	// Owned by Check.
-	scarceSince time.Time // zero while space is not scarce
-	tidied      time.Time
+	dueSince time.Time // since when only a removed volume can end the scarcity of space, or zero
+	tidied   time.Time
 }
 
 // New returns a Reclaimer for the disk whose state measure returns. tidy asks the journal to free its unused files.
@@ -114,12 +114,12 @@ func (r *Reclaimer) Disk() Disk {
 // goroutine may call it.
 func (r *Reclaimer) Check() time.Duration {
 	if d := r.Disk(); d.Stale || d.Free >= d.Ample() {
-		r.scarceSince = time.Time{}
+		r.dueSince = time.Time{}
 		return every
 	}
 	r.on.lock <- struct{}{}
 	defer func() { <-r.on.lock }()
-	offers := r.collect(Changes)
+	offers := r.collect(Automatic)
 	if len(offers.list) > 0 && time.Since(r.tidied) >= tidyEvery {
 		r.tidied = time.Now()
 		r.tidy()
@@ -131,40 +131,17 @@ func (r *Reclaimer) Check() time.Duration {
 		r.accept(offers, Automatic, Disk.Ample)
 	}
 	switch {
-	case r.accept(offers, Automatic, Disk.Scarce):
-		r.scarceSince = time.Time{}
-	case r.scarceSince.IsZero():
-		r.scarceSince = time.Now()
-	case slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class == Coming }):
-		r.scarceSince = time.Now() // restart the grace: the coming space shows only after the journal's cleanup
-	case time.Since(r.scarceSince) >= grace:
-		r.acceptNamed(offers)
+	case r.accept(offers, Automatic, Disk.Scarce) || !r.addRemoved(offers):
+		r.dueSince = time.Time{}
+	case r.dueSince.IsZero():
+		r.dueSince = time.Now()
+	case time.Since(r.dueSince) >= grace:
+		r.accept(offers, Removed, Disk.Scarce)
 	}
 	if offers.accepted == 0 {
 		return idleFor
 	}
 	return every
-}
-
-// acceptNamed frees space up to Scarce with offers of all classes. all lacks the removed volumes. Writes that wait lose
-// nothing, so those are deleted only to save a named snapshot, and the snapshots that they cannot save go first.
-func (r *Reclaimer) acceptNamed(all *offers) {
-	d := r.Disk()
-	isNamed := func(o Offer) bool { return o.Class == Named && d.worthDeleting(o) }
-	removed := new(offers)
-	if slices.ContainsFunc(all.list, isNamed) {
-		removed = r.collect(Removed)
-	}
-	spare := d.within(removed.list, Removed) - d.within(removed.list, Changes)
-	r.accept(all, Named, func(d Disk) int64 { return d.Scarce() - spare })
-	if spare > 0 && slices.ContainsFunc(all.list, isNamed) {
-		for i, o := range removed.list {
-			if o.Class == Removed {
-				all.list, all.from = append(all.list, o), append(all.from, removed.from[i])
-			}
-		}
-		r.accept(all, Named, Disk.Scarce)
-	}
 }
 
 // MakeSpace deletes data of the classes up to and including last, until the free space is at least bytes above Scarce.
@@ -183,28 +160,40 @@ type offers struct {
 	list     []Offer
 	from     []Source
 	accepted int
-	askedAt  map[Source]int // the value of accepted when each source made its offers
 }
 
 // collect gathers the offers on r's file system. It leaves out the removed volumes unless last includes their class.
 func (r *Reclaimer) collect(last Class) *offers {
-	all := &offers{askedAt: map[Source]int{}}
+	all := new(offers)
 	for _, n := range r.neighbours() {
 		n.mu.Lock()
-		sources, removed := n.sources, n.removed
+		sources := n.sources
 		n.mu.Unlock()
 		for _, s := range sources {
 			all.add(s)
 		}
-		if removed != nil && last >= Removed {
-			all.add(removed)
-		}
+	}
+	if last >= Removed {
+		r.addRemoved(all)
 	}
 	return all
 }
 
+// addRemoved adds the offers of the removed volumes on r's file system, and reports whether one is worth accepting.
+func (r *Reclaimer) addRemoved(all *offers) bool {
+	before := len(all.list)
+	for _, n := range r.neighbours() {
+		n.mu.Lock()
+		removed := n.removed
+		n.mu.Unlock()
+		if removed != nil {
+			all.add(removed)
+		}
+	}
+	return slices.ContainsFunc(all.list[before:], r.Disk().worthDeleting)
+}
+
 func (all *offers) add(s Source) {
-	all.askedAt[s] = all.accepted
 	for _, o := range s.Offers() {
 		all.list = append(all.list, o)
 		all.from = append(all.from, s)
@@ -221,18 +210,6 @@ func (all *offers) renew(s Source) {
 	all.add(s)
 }
 
-// next is like Disk.next. It first renews an offer of excess that is older than the last deletion, because that may have
-// brought the whole project within its bound.
-func (all *offers) next(d Disk, last Class) int {
-	for {
-		i := d.next(all.list, last)
-		if i < 0 || all.list[i].Excess == Within || all.askedAt[all.from[i]] == all.accepted {
-			return i
-		}
-		all.renew(all.from[i])
-	}
-}
-
 func (all *offers) drop(i int) {
 	all.list, all.from = slices.Delete(all.list, i, i+1), slices.Delete(all.from, i, i+1)
 }
@@ -242,7 +219,7 @@ func (all *offers) drop(i int) {
 func (r *Reclaimer) accept(all *offers, last Class, goal func(Disk) int64) bool {
 	for range stepsMax {
 		d := r.Disk()
-		i := all.next(d, last)
+		i := d.next(all.list, last)
 		switch {
 		case d.Free >= goal(d) || i < 0:
 			return d.Free >= goal(d)

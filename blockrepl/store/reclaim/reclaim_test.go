@@ -14,6 +14,7 @@ type server struct {
 	*Reclaimer
 	free, freed int64
 	given       []string
+	removed     []*holding
 }
 
 // holding is a source of parts of one size.
@@ -40,9 +41,26 @@ func newServer(free int64, holdings ...holding) *server {
 	s.Reclaimer = New(func() Disk { return Disk{Free: s.free, Reserve: 64 * mib, Need: 80 * mib} }, func() {})
 	for _, h := range holdings {
 		h.s = s
-		s.Add(&h)
+		s.hold(&h)
 	}
 	return s
+}
+
+// hold adds a source. The removed volumes of a store are one.
+func (s *server) hold(h *holding) {
+	if h.class != Removed {
+		s.Add(h)
+		return
+	}
+	s.removed = append(s.removed, h)
+	s.SetRemoved(s)
+}
+
+func (s *server) Offers() (list []Offer) {
+	for _, h := range s.removed {
+		list = append(list, h.Offers()...)
+	}
+	return list
 }
 
 // want lets d pass, and checks what was given up meanwhile.
@@ -61,8 +79,8 @@ func (s *server) want(t *testing.T, d time.Duration, want string) {
 func TestAllVolumesGiveInOneOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer(600*mib,
-			holding{name: "tiny", class: Named, parts: 1, size: 4096},
-			holding{name: "named", class: Named, parts: 3, size: 20 * mib},
+			holding{name: "tiny", class: Removed, parts: 1, size: 4096},
+			holding{name: "removed", class: Removed, parts: 3, size: 20 * mib},
 			holding{name: "automatic", class: Automatic, parts: 1, size: 20 * mib},
 			holding{name: "quiet", class: History, parts: 1, size: 30 * mib},
 			holding{name: "busy", class: History, parts: 3, size: 20 * mib},
@@ -74,15 +92,15 @@ func TestAllVolumesGiveInOneOrder(t *testing.T) {
 		s.want(t, 5*time.Second, "busy quiet busy automatic")
 		s.free = 130 * mib
 		s.want(t, time.Second, "")
-		s.want(t, 5*time.Second, "named named")
+		s.want(t, 5*time.Second, "removed removed")
 		s.free = 0
-		s.want(t, time.Minute, "named")
+		s.want(t, time.Minute, "removed")
 	})
 }
 
 func TestFormerCopyStaysWhileItCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(200*mib, holding{name: "former", class: Former, parts: 1, size: 100 * mib}, holding{name: "named", class: Named, parts: 1, size: 100 * mib})
+		s := newServer(200*mib, holding{name: "former", class: Former, parts: 1, size: 100 * mib}, holding{name: "removed", class: Removed, parts: 1, size: 100 * mib})
 		s.want(t, time.Minute, "")
 		s.free = 100 * mib
 		s.want(t, 5*time.Second, "former")
@@ -98,7 +116,7 @@ func TestStuckVolumeIsPassedOver(t *testing.T) {
 
 func TestNothingGoesForASaveThatCannotFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(600*mib, holding{name: "history", class: History, parts: 4, size: 20 * mib}, holding{name: "named", class: Named, parts: 1, size: 900 * mib})
+		s := newServer(600*mib, holding{name: "history", class: History, parts: 4, size: 20 * mib}, holding{name: "removed", class: Removed, parts: 1, size: 900 * mib})
 		if s.MakeSpace(600*mib, Automatic) || len(s.given) > 0 {
 			t.Errorf("600 MiB fit, or %v went for them", s.given)
 		}
@@ -126,7 +144,7 @@ func TestCreditEndsWhenTheSpaceShowsOrNever(t *testing.T) {
 	})
 }
 
-func TestWarningComesLongBeforeASnapshotGoes(t *testing.T) {
+func TestWarningComesLongBeforeSnapshotsFillTheDisk(t *testing.T) {
 	const gib = 1 << 30
 	for _, c := range []struct {
 		free, named, automatic int64
@@ -139,52 +157,22 @@ func TestWarningComesLongBeforeASnapshotGoes(t *testing.T) {
 		{0, 4096, 0, false},
 	} {
 		o := Outlook{Disk: Disk{Free: c.free, Total: 1000 * gib, Reserve: 200 * mib, Need: 272 * mib}}
-		o.Add("small", 1, false, false)
-		o.Add("large", c.automatic, true, false)
-		if o.Add("large", c.named, false, true); o.AtRisk() != c.atRisk || o.Largest != "large" || !o.Held {
+		o.Add("small", 1, false)
+		o.Add("large", c.automatic, true)
+		if o.Add("large", c.named, false); o.AtRisk() != c.atRisk || o.Largest != "large" {
 			t.Errorf("%+v: at risk: %v, %+v", c, o.AtRisk(), o)
 		}
 	}
 }
 
-func TestNamedSnapshotsWaitForSpaceThatIsComing(t *testing.T) {
+func TestVolumeThatIsRemovedFromAFullDiskGetsTheGraceToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(150*mib, holding{name: "named", class: Named, parts: 1, size: 20 * mib})
-		compaction := &holding{class: Coming}
-		s.Add(compaction)
+		s := newServer(90 * mib)
 		s.want(t, time.Minute, "")
-		s.Remove(compaction)
-		s.want(t, 5*time.Second, "named")
+		s.hold(&holding{s: s, name: "removed", class: Removed, parts: 1, size: 20 * mib})
+		s.want(t, time.Second, "")
+		s.want(t, 5*time.Second, "removed")
 	})
-}
-
-func TestRecordOfChangesGoesJustBeforeNamedSnapshots(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newServer(200*mib, holding{name: "named", class: Named, parts: 1, size: 100 * mib}, holding{name: "changes", class: Changes, parts: 1, size: 20 * mib})
-		s.want(t, time.Minute, "")
-		s.free = 100 * mib
-		s.want(t, 5*time.Second, "changes named")
-	})
-}
-
-func TestRemovedVolumeGoesOnlyToSaveANamedSnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newServer(90*mib, holding{name: "automatic", class: Automatic, parts: 1, size: 20 * mib})
-		s.SetRemoved(&holding{s: s, name: "removed", class: Removed, parts: 2, size: 20 * mib})
-		s.want(t, time.Minute, "automatic")
-		s.Add(&holding{s: s, name: "named", class: Named, parts: 3, size: 20 * mib})
-		s.want(t, 5*time.Second, "named removed removed")
-	})
-}
-
-func TestRemovedVolumeStaysIfTheSnapshotIsLostAnyway(t *testing.T) {
-	for _, snapshotBytes := range []int64{20 * mib, 60 * mib, 100 * mib} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newServer(90*mib, holding{name: "named", class: Named, parts: 1, size: snapshotBytes})
-			s.SetRemoved(&holding{s: s, name: "removed", class: Removed, parts: 2, size: 20 * mib})
-			s.want(t, 5*time.Second, "named")
-		})
-	}
 }
 
 func TestStoresOfOneFileSystemGiveInOneOrder(t *testing.T) {
@@ -193,12 +181,12 @@ func TestStoresOfOneFileSystemGiveInOneOrder(t *testing.T) {
 		want      string
 	}{
 		"SameSpace": {Disk{Free: 150 * mib}, "history"},
-		"OwnQuota":  {Disk{Free: 900 * mib}, "named"},
-		"Hung":      {Disk{Free: 150 * mib, Stale: true}, "named"},
+		"OwnQuota":  {Disk{Free: 900 * mib}, "removed"},
+		"Hung":      {Disk{Free: 150 * mib, Stale: true}, "removed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newServer(150*mib, holding{name: "named", class: Named, parts: 1, size: 20 * mib})
+				s := newServer(150*mib, holding{name: "removed", class: Removed, parts: 1, size: 20 * mib})
 				s.on.New("other", func() Disk { return c.neighbour }, func() {}).Add(&holding{s: s, name: "history", class: History, parts: 1, size: 20 * mib})
 				s.want(t, 5*time.Second, c.want)
 			})
@@ -211,17 +199,17 @@ func TestEachDiskOfAStoreGivesOnlyWhatLiesOnIt(t *testing.T) {
 		slow, fast := newServer(0), newServer(0)
 		slow.SetLog(fast.Reclaimer)
 		slow.Add(&holding{s: fast, name: "history", class: History, parts: 1, size: 20 * mib})
-		slow.Add(&holding{s: slow, name: "named", class: Named, parts: 1, size: 20 * mib})
+		slow.hold(&holding{s: slow, name: "removed", class: Removed, parts: 1, size: 20 * mib})
 		fast.want(t, 5*time.Second, "history")
 		slow.want(t, 0, "")
 		slow.Add(&holding{s: slow, name: "history", class: History, parts: 1, size: 20 * mib})
-		slow.want(t, 5*time.Second, "named")
+		slow.want(t, 5*time.Second, "removed")
 	})
 }
 
 func TestDiskThatDoesNotAnswerLosesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(0, holding{name: "named", class: Named, parts: 1, size: 20 * mib})
+		s := newServer(0, holding{name: "removed", class: Removed, parts: 1, size: 20 * mib})
 		s.measure = func() Disk { return Disk{Stale: true} }
 		s.want(t, time.Minute, "")
 	})

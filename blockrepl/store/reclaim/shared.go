@@ -10,7 +10,7 @@ import (
 // that lies on two. Goes to: the Reclaimer, which collects offers from them.
 
 // FileSystem gathers the Reclaimers whose journals share their space. They delete in one order, so that no store loses a
-// named snapshot while its neighbour keeps history.
+// removed volume while its neighbour keeps history.
 type FileSystem struct {
 	lock chan struct{} // a lock: one caller accepts offers at a time
 

@@ -13,6 +13,7 @@
 // # The walk of a move
 //
 //	1  plan.go          a disk is being drained: each copy gets another disk, or must leave the server
+//	   relieve.go       or a disk is crowded: one copy gets an emptier disk
 //	2  mover.go         a few moves run at a time, and those that fail are retried
 //	3  move.go          a first pass copies the image, and further ones the blocks that have changed meanwhile;
 //	   image/mirror.go  if those do not shrink, changes are slowed to half the speed of the copying
@@ -23,5 +24,5 @@
 //	7  logs_running.go  their writers wait, the rest is copied, the anchor is written, and the writers take the new store
 //
 // Package heal asks the masters to replace the copies that must leave. `server balance --move-copies` enters at step 2.
-// `disk upgrade` needs only steps 6 and 7.
+// A log that does not lie with its image needs only steps 6 and 7. It stays where it is while that disk lacks the space.
 package relocate

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal"
@@ -25,8 +26,7 @@ import (
 // flag of a disk is stored, so after a restart the moves start over.
 
 const (
-	// triesMax is how often a move fails before it counts as blocked. A move that the operator has requested is then
-	// given up.
+	// triesMax is how often a move fails before it counts as blocked. A requested move is then given up.
 	triesMax = 3
 	// retryMax is the longest pause between two attempts, which may each copy most of the image.
 	retryMax = 10 * time.Minute
@@ -70,12 +70,16 @@ type Mover struct {
 	Options
 	mu    sync.Mutex // guards moves and their fields; never held while blocking
 	moves map[record.VolumeID]*transfer
+
+	// Owned by the goroutine that calls Round.
+	reliefAt time.Duration                     // Relieve does nothing before then
+	spared   map[record.VolumeID]time.Duration // until when Relieve skips a copy whose move keeps failing
 }
 
 // transfer is a copy that should move to another disk, with the state of its attempts.
 type transfer struct {
 	Copy
-	requestedDisk string // the disk that the operator's plan names, or "" in a drain
+	requestedDisk string // the disk that Relieve or the operator's plan names, or "" in a drain
 	to            string
 	noDisk        error
 	// readableAt is when the image was last known to work, or when the transfer was planned.
@@ -99,7 +103,9 @@ type attempt struct {
 var ErrCanceled = errors.New("the move is no longer wanted, and was canceled")
 
 // New returns a Mover.
-func New(o Options) *Mover { return &Mover{Options: o, moves: map[record.VolumeID]*transfer{}} }
+func New(o Options) *Mover {
+	return &Mover{Options: o, moves: map[record.VolumeID]*transfer{}, spared: map[record.VolumeID]time.Duration{}}
+}
 
 // Request queues the move of a copy to a disk. It does nothing if the copy is moving already.
 func (m *Mover) Request(c Copy, disk string) {
@@ -240,6 +246,7 @@ func (m *Mover) collectLocked(j *transfer, st jobs.State) {
 	if st.Failures >= triesMax {
 		j.failedAt = m.Clock()
 		j.failure = st.Err
+		m.spared[j.ID] = j.failedAt + retryMax
 	}
 }
 
@@ -368,7 +375,7 @@ func (m *Mover) move(ctx context.Context, c Copy, request reservation.SpaceReque
 // nothing repairs.
 func (c *Copy) explainDamage(err error) error {
 	if _, ok := errors.AsType[*journal.CorruptError](err); ok && strings.Contains(c.Name, "~") {
-		return fmt.Errorf("the log or a snapshot of %s is damaged (%w); if you no longer need it, type: blockrepl volume remove %[1]s", c.Name, err)
+		return finding.Errorf("the log or a snapshot of %s is damaged (%w); if you no longer need it, type: %v", c.Name, err, finding.Run("volume remove", c.Name))
 	}
 	return err
 }
@@ -383,7 +390,7 @@ func BlameSnapshots(err error, volume string, names []string) error {
 	}
 	var commands []string
 	for _, name := range names[:min(len(names), blamedMax)] {
-		commands = append(commands, "blockrepl snapshot remove "+volume+"@"+name)
+		commands = append(commands, finding.Run("snapshot remove", volume+"@"+name).Text)
 	}
 	which := "the snapshots that keep them"
 	if len(names) > blamedMax {

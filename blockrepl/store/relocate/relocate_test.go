@@ -271,8 +271,7 @@ func (h *host) Ended(st Status, err error) {
 func (h *host) rounds(n int) {
 	for range n {
 		h.Round(h.t.Context(), 2)
-		time.Sleep(300 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(300 * time.Millisecond)
 	}
 }
 
@@ -392,5 +391,47 @@ func TestOrderedMoveIsCheckedAgainAndForgotten(t *testing.T) {
 		time.Sleep(blockedKept)
 		h.rounds(1)
 		h.want("a old")
+	})
+}
+
+// relieving is rounds for a Mover that also relieves crowded disks.
+func (h *host) relieving(n int) {
+	h.disks[0].Draining = false
+	for range n {
+		h.Relieve(h.t.Context())
+		h.rounds(1)
+	}
+}
+
+func TestCrowdedDiskLosesOnlyAsManyCopiesAsItMust(t *testing.T) {
+	inHost(t, "old a", []int64{30, 30, 20, 10}, func(h *host) {
+		h.relieving(100)
+		if h.want("a old old old"); len(h.ended) != 1 {
+			t.Errorf("attempts: %q", h.ended)
+		}
+	})
+}
+
+func TestCopyWhoseMoveKeepsFailingIsLeftAloneForAWhile(t *testing.T) {
+	inHost(t, "old a", []int64{60, 20}, func(h *host) {
+		h.broken = "a"
+		h.relieving(int(retryMax / 2 / (300 * time.Millisecond)))
+		if h.want("old old"); len(h.ended) != 2*triesMax {
+			t.Errorf("attempts: %q", h.ended)
+		}
+		h.broken = ""
+		time.Sleep(retryMax)
+		h.relieving(20)
+		h.want("a old")
+	})
+}
+
+func TestCopyStaysOnTheDiskThatOtherWorkHasReserved(t *testing.T) {
+	inHost(t, "old a", []int64{60, 20}, func(h *host) {
+		if _, err := h.Reservations.Take("clone", reservation.SpaceRequest{Volume: h.copies[0].ID, On: "old"}); err != nil {
+			t.Fatal(err)
+		}
+		h.relieving(30)
+		h.want("old a")
 	})
 }

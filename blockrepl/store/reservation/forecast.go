@@ -81,6 +81,11 @@ func (s *Forecast) Disks() (list []placement.Disk) {
 	return list
 }
 
+// Server returns the disks as Disks does, with the tags of their server.
+func (s *Forecast) Server() placement.Server {
+	return placement.Server{Tags: s.serverTags, Load: placement.Load{Disks: s.Disks()}}
+}
+
 // Coming returns how many reserved bytes have yet to be written to the file system of a disk.
 func (s *Forecast) Coming(disk string) int64 {
 	if r := s.find(disk); r != nil {
@@ -153,8 +158,11 @@ func without(disks []placement.Disk, names []string) []placement.Disk {
 // insist chooses the disk for a request with SpaceRequest.Insist. Each time placement.ChooseDisk refuses, insist lowers
 // the requested bytes or drops the tags, and tries again.
 func insist(disks []placement.Disk, serverTags []string, q placement.Request) (placement.Disk, error) {
-	q.Bytes = q.SizeBytes
 	q.Heal = true
+	if d, err := placement.ChooseDisk(disks, serverTags, q); err == nil && d.FreeBytes >= q.SizeBytes {
+		return d, nil // ranked by the real data; the full size of a thin volume would make every disk look crowded
+	}
+	q.Bytes = q.SizeBytes
 	for {
 		d, err := placement.ChooseDisk(disks, serverTags, q)
 		none, _ := errors.AsType[*placement.NoDiskError](err)

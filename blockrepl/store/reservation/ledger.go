@@ -8,6 +8,7 @@
 //	create, clone, resize, restore         the size                            Keep, or Return if it fails
 //	member add, rebuild                    the size, and the master's data     the same
 //	heal, drain, balance                   the same                            Return
+//	any new image, until its volume runs   the size                            Return
 //	any other resync                       the master's data, by Expect        itself
 //	the staging image of a clone           the source's data, unless shared    Return
 //	restore, import, init, standby         the data that it will write         Return
@@ -156,8 +157,9 @@ func (b *Ledger) Expect(volume record.VolumeID, disk string, bytes int64) {
 
 // Reserved describes the space that is reserved for a volume.
 type Reserved struct {
-	Disk string
-	Data bool // set if space is reserved for data that is still to be written, and not only for the volume's nominal size
+	Disk      string
+	DataBytes int64 // the data that the copy is to have; 0 if only the volume's nominal size is reserved
+	Held      bool  // by work that has not ended
 }
 
 // ReservedByVolume returns the volumes for which space is reserved.
@@ -171,7 +173,7 @@ func (b *Ledger) ReservedByVolume() map[record.VolumeID]Reserved {
 	all := map[record.VolumeID]Reserved{}
 	for _, e := range b.entries {
 		if !e.Volume.IsZero() {
-			all[e.Volume] = Reserved{e.disk, all[e.Volume].Data || e.Bytes > 0}
+			all[e.Volume] = Reserved{e.disk, max(all[e.Volume].DataBytes, e.Bytes), all[e.Volume].Held || !e.kept}
 		}
 	}
 	return all

@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"golang.org/x/sys/unix"
 )
 
@@ -40,5 +41,5 @@ func Below(path string) (FileSystem, error) {
 	if err != nil {
 		return FileSystem{}, fmt.Errorf("look at the file system of %s: %w", path, err)
 	}
-	return FileSystem{ID: st.Dev, Free: int64(on.Bavail) * int64(on.Bsize), Total: int64(on.Blocks) * int64(on.Bsize)}, nil
+	return FileSystem{ID: image.FileSystemID(&st, &on), Free: image.FreeBytes(&on), Total: int64(on.Blocks) * on.Frsize}, nil
 }

@@ -1,7 +1,6 @@
 package staging
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
@@ -151,7 +150,7 @@ func (f *fetching) correct(ctx context.Context, x record.Extent) error {
 	if damaged {
 		return f.img.Apply(image.Writes(theirs, x.Lo, true))
 	}
-	return f.img.Apply(differences(own, theirs, x.Lo))
+	return f.img.Apply(image.Differences(own, theirs, x.Lo, image.BlockBytes))
 }
 
 // joinNear joins the ascending extents that are at most fetchGap apart.
@@ -164,18 +163,4 @@ func joinNear(list []record.Extent) (joined []record.Extent) {
 		}
 	}
 	return joined
-}
-
-// differences returns the changes that turn the bytes own, which lie at off, into wanted. The changes leave equal
-// blocks untouched.
-func differences(own, wanted []byte, off int64) (changes []image.Change) {
-	from := 0 // the start of a run of differing blocks
-	for at := 0; at < len(own); at += image.BlockBytes {
-		end := min(at+image.BlockBytes, len(own))
-		if bytes.Equal(own[at:end], wanted[at:end]) {
-			changes = append(changes, image.Writes(wanted[from:at], off+int64(from), true)...)
-			from = end
-		}
-	}
-	return append(changes, image.Writes(wanted[from:], off+int64(from), true)...)
 }

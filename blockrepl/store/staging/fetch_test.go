@@ -54,7 +54,7 @@ func (s *fakeSnapshot) Differing(_ context.Context, p []byte, off int64) (list [
 	if s.old {
 		return nil, errors.New("unknown route")
 	}
-	for _, c := range differences(p, s.content[off:][:len(p)], off) {
+	for _, c := range image.Differences(p, s.content[off:][:len(p)], off, image.BlockBytes) {
 		list = append(list, record.Extent{Lo: c.Off, Hi: c.Off + c.Len})
 	}
 	return list, nil

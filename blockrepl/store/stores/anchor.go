@@ -23,6 +23,8 @@ type Anchor struct {
 	// home and sizeBytes are those that the anchor has. Before its first write, only home.Store is set.
 	home      datadir.Home
 	sizeBytes int64
+	// inherited is set if the data directory had an anchor for this store before the log was opened.
+	inherited bool
 }
 
 // Note takes the state in a batch that the copy's store has synced, after which the log ended at last. If the vote or the
@@ -40,11 +42,18 @@ func (a *Anchor) Note(s *saved.Store, last record.Pos) error {
 	if a.state.Hard.State.IsZero() { // a recovered volume has its log before it is created
 		return nil
 	}
+	if a.describesOtherData() {
+		return nil
+	}
 	if datadir.VoteOf(&a.state.Hard) == a.home.Vote && a.state.ClientMap.Size == a.sizeBytes && last.Seq >= a.home.Last.Seq && s.Reset == nil {
 		return nil
 	}
 	return a.Save(last)
 }
+
+// describesOtherData reports whether the anchor must stay as it is, because the right disk may still take the place of the
+// one that is mounted. The distrust is then stored on that disk alone. The only member of a volume has no votes to reveal.
+func (a *Anchor) describesOtherData() bool { return a.inherited && a.state.Hard.AwaitsItsData() }
 
 // Save durably writes the anchor, for a log that ends at last.
 func (a *Anchor) Save(last record.Pos) error {
@@ -74,6 +83,11 @@ func (s *Set) Commit(st *Store, log *journal.Log) (*Anchor, error) {
 	a, err := s.Own(st, log)
 	if err != nil {
 		return nil, err
+	}
+	home, err := s.HomeOf(log.Volume())
+	a.inherited = err == nil && home == st.ID
+	if a.describesOtherData() {
+		return a, nil
 	}
 	return a, a.Save(log.Last())
 }

@@ -23,9 +23,10 @@
 // records mean nothing, and its metadata names the store (datadir.Home) and repeats the saved state as of the last vote.
 // A batch with a new vote is synced in the store, then in the anchor, and only then reported. Records and checkpoints never
 // touch the data directory. Without its store a volume runs on its anchor ("detached"), and can vote as a witness.
+// While a volume's only member is distrusted, its anchor does not change, so that the right disk is believed when it returns.
 //
 // The link of an image and the anchor change independently, and any combination of them is a whole copy. A copy of release
-// 0.5.0 has its image on a disk and no anchor.
+// 0.5.0 has its image on a disk and no anchor, until package relocate has moved its log.
 //
 // Rejected: votes in the store alone. Two copies and a witness would then need an operator after a disk's failure.
 //

@@ -80,7 +80,7 @@ func (s *Set) Resume(anchor *journal.Log) (c Copy, err error) {
 	c.Store.EndTransit(c.Log) // a crash may have interrupted a move
 	votedDetached := datadir.VoteOf(&kept.Hard) != home.Vote
 	if loss == "" && !votedDetached {
-		c.Anchor.home, c.Anchor.sizeBytes = home, kept.ClientMap.Size
+		c.Anchor.home, c.Anchor.sizeBytes, c.Anchor.inherited = home, kept.ClientMap.Size, true
 		return c, c.Anchor.Note(&saved.Store{}, c.Log.Last()) // a crash may have left the store ahead
 	}
 	own.Hard, own.Memory = mergeVotes(own.Hard, &kept.Hard), kept.Memory

@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the server's start and stop, the probes of the disks, and the opening of a copy. Does: opens, creates and
@@ -53,9 +54,9 @@ type Set struct {
 
 	o        Options
 	pool     *journal.Pool
-	disks    atomic.Pointer[disks.Set] // nil until UseDisks
-	heldBack atomic.Bool
-	running  context.Context // ends with Close
+	disks    atomic.Pointer[disks.Set]                  // nil until UseDisks
+	isGone   atomic.Pointer[func(record.VolumeID) bool] // nil until UseDirectory
+	running  context.Context                            // ends with Close
 	stop     context.CancelFunc
 	watchers sync.WaitGroup
 
@@ -112,23 +113,7 @@ func (s *Set) prepare(st *Store) error {
 }
 
 // UseDisks must be called once, before any copy is opened.
-func (s *Set) UseDisks(set *disks.Set) {
-	s.disks.Store(set)
-	s.heldBack.Store(!s.o.Data.HasStores() && set.HoldsImageFiles())
-}
-
-// HeldBack reports whether the disks hold images of release 0.5.0, and the operator has not yet given up the way back to
-// it. All copies then keep their logs in the data directory.
-func (s *Set) HeldBack() bool { return s.heldBack.Load() }
-
-// Upgrade durably allows logs on the disks. Release 0.5.0 refuses the data directory from then on.
-func (s *Set) Upgrade() error {
-	if err := s.o.Data.AllowStores(); err != nil {
-		return err
-	}
-	s.heldBack.Store(false)
-	return nil
-}
+func (s *Set) UseDisks(set *disks.Set) { s.disks.Store(set) }
 
 // All returns the open stores: Data, and then the others by the names of their disks.
 func (s *Set) All() []*Store {
@@ -163,13 +148,13 @@ func (s *Set) Wanted(disk string) string {
 // For returns the store for a new copy with an image on the named disk, and creates it if necessary.
 func (s *Set) For(disk string) (*Store, error) {
 	d, onDisk := s.disks.Load().StoreDisk(disk)
-	if !onDisk || s.HeldBack() {
+	if !onDisk {
 		return s.Data, nil
 	}
 	if err := d.Err(); err != nil {
 		return nil, err
 	}
-	if err := s.Upgrade(); err != nil {
+	if err := s.o.Data.AllowStores(); err != nil {
 		return nil, err
 	}
 	return s.ByID(d.ID)

@@ -103,12 +103,7 @@ func (s *Set) Spaces() (list []*space.Store) {
 }
 
 // Serving is like For, but does no I/O. It returns nil if the store is not open, or does not exist yet.
-func (s *Set) Serving(disk string) *Store {
-	if s.HeldBack() {
-		return s.Data
-	}
-	return s.IfOpen(s.Wanted(disk))
-}
+func (s *Set) Serving(disk string) *Store { return s.IfOpen(s.Wanted(disk)) }
 
 // IfOpen is like ByID, but does no I/O. It returns nil if the store is not open.
 func (s *Set) IfOpen(id string) *Store {

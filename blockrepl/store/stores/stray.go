@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -143,7 +144,8 @@ func (s *Set) judge(st *Store, id record.VolumeID, deleted bool, images func() (
 		if own, _ := images(); own.MayHave(id) {
 			return needed
 		}
-		proven = stray.isEmpty() || s.isSettled(id, stray)
+		isGone := s.isGone.Load()
+		proven = stray.isEmpty() || s.isSettled(id, stray) || isGone != nil && (*isGone)(id)
 	default:
 		proven = stray.isEmpty() || used.supersedes(stray, s.o.Data.Identity.Server)
 	}
@@ -152,6 +154,9 @@ func (s *Set) judge(st *Store, id record.VolumeID, deleted bool, images func() (
 	}
 	return unexplained
 }
+
+// UseDirectory sets the function that reports whether the cluster lists a volume as deleted for good. It must not block.
+func (s *Set) UseDirectory(isGone func(record.VolumeID) bool) { s.isGone.Store(&isGone) }
 
 // isSettled reports whether the image of a log was deleted or taken over. A partial image says nothing about a trusted log,
 // whose image may lie on a disk that is not configured yet.
@@ -260,8 +265,8 @@ func (s *Set) checkNotNewer(st *Store, id record.VolumeID) error {
 	if lossAccepted || used.supersedes(stray, s.o.Data.Identity.Server) {
 		return nil
 	}
-	return fmt.Errorf("disk %s keeps a log of the volume that may be newer; if the volume lacks no data, type: blockrepl disk discard %s --accept-loss",
-		st.Disk, st.LogName(id))
+	return finding.Errorf("disk %s keeps a log of the volume that may be newer; if the volume lacks no data, type: %v",
+		st.Disk, finding.Run("disk discard", st.LogName(id), "--accept-loss"))
 }
 
 // DiskOfForgottenLog returns a disk that has a whole log of a volume which the data directory's journal lacks, or "".

@@ -2,7 +2,8 @@
 // checks them; this package stores them.
 //
 // A [Table] returns the sum that was last set, or [None] if its files have lost it. It never returns an older
-// one, and never an error. A power cut may lose the changes since the last Sync, from some change on.
+// one, and never an error. A power cut may lose the changes since the last Sync, from some change on. While the disk
+// fails reads, their sums are None too, but they are given up only after 30 seconds.
 //
 //	Set ──► changes in memory ──► log, appended; synced by Sync
 //	                │

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
 
 // comes from: a log of checksum changes that is long, or a Store whose changes take too much memory
@@ -171,7 +172,14 @@ func (t *Table) foldRegion(i int64, w *pageWriter) error {
 	case old.cached != nil:
 		next.refs = old.cached.refs
 	default:
-		next.refs = t.loadRegion(i, old.ref)
+		refs, final := t.loadRegion(i, old.ref)
+		if !final {
+			for j := range regionLeaves {
+				t.postpone(i, j, old.changed)
+			}
+			return nil
+		}
+		next.refs = refs
 	}
 	var all [leafBlocks]Sum
 	var page [pageBytes]byte
@@ -206,8 +214,8 @@ func (t *Table) foldRegion(i int64, w *pageWriter) error {
 	return w.err
 }
 
-// takeLeaf reports whether leaf j of region i has changed. If so, it fills all with the leaf's current sums, and marks
-// the leaf as folded.
+// takeLeaf reports whether leaf j of region i has changed, and can be written. If so, it fills all with the leaf's
+// current sums, and marks the leaf as folded.
 func (t *Table) takeLeaf(all *[leafBlocks]Sum, i int64, j int, changed *[regionLeaves]*leaf) bool {
 	t.mu.Lock()
 	l := changed[j]
@@ -218,10 +226,37 @@ func (t *Table) takeLeaf(all *[leafBlocks]Sum, i int64, j int, changed *[regionL
 		l.folded = true
 	}
 	t.mu.Unlock()
-	if l != nil && !done {
-		t.load(i*regionLeaves+int64(j)).complete(all[:], 0)
+	if l == nil || done {
+		return done
 	}
-	return l != nil
+	stored, final := t.load(i*regionLeaves + int64(j))
+	stored.complete(all[:], 0)
+	if !final {
+		t.postpone(i, j, changed)
+	}
+	return final
+}
+
+// postpone leaves the changes of leaf j of region i to a later fold, because the leaf's other sums cannot be read at
+// present. The new log repeats those changes.
+func (t *Table) postpone(i int64, j int, changed *[regionLeaves]*leaf) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if changed[j] == nil || t.regions[i].changed != changed {
+		return
+	}
+	var all [leafBlocks]Sum
+	fill(all[:], unchanged)
+	changed[j].complete(all[:], 0)
+	first := (i*regionLeaves + int64(j)) * leafBlocks
+	for lo, hi := 0, 0; lo < leafBlocks; lo = hi + 1 {
+		for hi = lo; hi < leafBlocks && all[hi] != unchanged; {
+			hi++
+		}
+		if hi > lo {
+			t.since = appendUpdate(t.since, &Update{Lo: first + int64(lo), Hi: first + int64(hi), Sums: all[lo:hi]})
+		}
+	}
 }
 
 // install makes region i use the pages that were written, and drops the changes that they hold.
@@ -272,7 +307,7 @@ func (w *pageWriter) add(page []byte, off int64) {
 
 func (w *pageWriter) flush() {
 	if len(w.run) > 0 && w.err == nil {
-		var file File
+		var file logfile.File
 		file, w.err = w.files.pagesFile(true)
 		if w.err == nil {
 			_, w.err = file.WriteAt(w.run, w.off)
@@ -295,13 +330,12 @@ func (t *Table) newLogLocked() error {
 	t.since = nil
 	t.pending = nil
 	t.mu.Unlock()
-	b := head()
-	end := logEnd{off: headBytes, crc: checksum(0, b), stamp: f.end.stamp}
-	b = end.appendFrame(b, root)
+	end := logEnd{logfile.Start(nil, logHeader), f.end.stamp}
+	b := end.appendFrame([]byte(logHeader), root)
 	if len(since) > 0 {
 		b = end.appendFrame(b, since)
 	}
-	var file File
+	var file logfile.File
 	err := f.store().files.MkdirAll(f.store().dir)
 	if err == nil {
 		file, err = atomicfile.WriteOpen(f.store().files, f.path(logSuffix), b)

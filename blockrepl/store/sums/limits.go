@@ -1,5 +1,7 @@
 package sums
 
+import "time"
+
 // Bounds of this package.
 const (
 	// pageBytes is the size of a page of the table's file. A leaf's page holds the sums of leafBlocks (4 MiB of
@@ -40,4 +42,9 @@ const (
 	// retrySyncs is how many checkpoints (calls of Tidy) pass before a table whose files have failed tries to write
 	// them again.
 	retrySyncs = 8
+
+	// outageMax is how long reads must fail before their sums count as lost. An image gives its disk the same time. A caller
+	// that waits reads again after each rereadPause.
+	outageMax   = 30 * time.Second
+	rereadPause = time.Second
 )

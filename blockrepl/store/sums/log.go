@@ -2,12 +2,15 @@ package sums
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"math"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
 
 // comes from: Table.Set, as encoded changes
@@ -15,14 +18,8 @@ import (
 // goes to:    fold.go, when the log is long
 
 const (
-	magic   = "BRSUMLOG"
-	version = 1
-
-	headBytes  = 8 + 4     // magic, version
-	frameBytes = 4 + 4 + 8 // checksum, length, stamp
-
-	// payloadMax bounds a frame that is read, in bytes.
-	payloadMax = 256 << 20
+	logHeader  = "BRSUMLOG\x01\x00\x00\x00" // magic, version
+	stampBytes = 8
 )
 
 // Stamp numbers the frames of a table's log, and only grows. Open uses it to recognize a log that has lost changes.
@@ -36,51 +33,26 @@ var errOlder = errors.New("the checksum log is whole, but older than the last ch
 
 // logEnd is the position after a log's last frame.
 type logEnd struct {
-	off   int64
-	crc   uint32 // of that frame; it seeds the next one's, so that no remnant of a torn tail fits
+	logfile.End
 	stamp Stamp
 }
 
 // appendFrame appends a frame with payload to b, and moves the end past it.
 func (e *logEnd) appendFrame(b, payload []byte) []byte {
-	at := len(b)
 	e.stamp++
-	b = binary.LittleEndian.AppendUint32(append(b, 0, 0, 0, 0), uint32(len(payload)))
-	b = append(binary.LittleEndian.AppendUint64(b, uint64(e.stamp)), payload...)
-	e.crc = checksum(e.crc, b[at+4:])
-	e.off += int64(len(b) - at)
-	binary.LittleEndian.PutUint32(b[at:], e.crc)
-	return b
+	return e.AppendFrame(b, binary.LittleEndian.AppendUint64(nil, uint64(e.stamp)), payload)
 }
 
 // readFrame returns the next frame's payload in buf, and moves the end past it. It returns false at a torn or
 // damaged frame, and at the end of the file.
-func (e *logEnd) readFrame(r io.Reader, buf []byte) ([]byte, bool) {
-	var head [frameBytes]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
+func (e *logEnd) readFrame(r io.Reader, buf *bytes.Buffer) ([]byte, bool) {
+	b, next, ok := e.ReadFrame(r, stampBytes, buf)
+	if !ok || Stamp(binary.LittleEndian.Uint64(b)) <= e.stamp {
 		return nil, false
 	}
-	n := int(binary.LittleEndian.Uint32(head[4:]))
-	if n > payloadMax {
-		return nil, false
-	}
-	for buf = buf[:0]; len(buf) < n; { // in steps, since the length is not checked yet
-		have := len(buf)
-		buf = append(buf, make([]byte, min(n-have, pendingMax))...)
-		if _, err := io.ReadFull(r, buf[have:]); err != nil {
-			return nil, false
-		}
-	}
-	crc := checksum(checksum(e.crc, head[4:]), buf)
-	stamp := Stamp(binary.LittleEndian.Uint64(head[8:]))
-	if crc != binary.LittleEndian.Uint32(head[:]) || stamp <= e.stamp {
-		return nil, false
-	}
-	*e = logEnd{e.off + int64(frameBytes+n), crc, stamp}
-	return buf, true
+	*e = logEnd{next, Stamp(binary.LittleEndian.Uint64(b))}
+	return b[stampBytes:], true
 }
-
-func head() []byte { return binary.LittleEndian.AppendUint32([]byte(magic), version) }
 
 func appendUpdate(b []byte, u *Update) []byte {
 	n := uint64(u.Hi - u.Lo)
@@ -127,15 +99,15 @@ func (u *Update) decode(b []byte) (rest []byte, ok bool) {
 
 // replay loads a log into an empty table. It fails if the last frame's stamp is below least, because the log has then
 // lost synced changes. It stops after the frame with the stamp most.
-func (t *Table) replay(file File, least, most Stamp) (logEnd, error) {
-	r := bufio.NewReaderSize(io.NewSectionReader(file, 0, math.MaxInt64), 64<<10)
-	want := head()
-	got := make([]byte, headBytes)
-	if _, err := io.ReadFull(r, got); err != nil || string(got) != string(want) {
+func (t *Table) replay(file logfile.File, least, most Stamp) (logEnd, error) {
+	r := bufio.NewReaderSize(io.NewSectionReader(patient{file}, 0, math.MaxInt64), 64<<10)
+	got := make([]byte, len(logHeader))
+	if _, err := io.ReadFull(r, got); err != nil || string(got) != logHeader {
 		return logEnd{}, errors.New("the start of the checksum log is damaged, or the log has another version")
 	}
-	end := logEnd{off: headBytes, crc: checksum(0, want)}
-	b, ok := end.readFrame(r, nil)
+	end := logEnd{End: logfile.Start(nil, logHeader)}
+	buf := new(bytes.Buffer)
+	b, ok := end.readFrame(r, buf)
 	if !ok || len(b)%refBytes != 0 || len(b)/refBytes > blocksMax/regionBlocks {
 		return end, errors.New("its root is damaged")
 	}
@@ -145,23 +117,23 @@ func (t *Table) replay(file File, least, most Stamp) (logEnd, error) {
 	}
 	var u Update
 	for end.stamp < most {
-		b, ok = end.readFrame(r, b)
+		b, ok = end.readFrame(r, buf)
 		if !ok {
 			break
 		}
 		for rest := b; len(rest) > 0; {
 			rest, ok = u.decode(rest)
 			if !ok {
-				return end, fmt.Errorf("the frame before byte %d is malformed", end.off)
+				return end, fmt.Errorf("the frame before byte %d is malformed", end.Off)
 			}
 			t.changedBytes.add(t.setLocked(&u))
 		}
 	}
 	if end.stamp < least {
-		if n, err := file.ReadAt(got[:1], end.off); n == 0 && errors.Is(err, io.EOF) && least-end.stamp < stampsSkipped/2 {
+		if n, err := file.ReadAt(got[:1], end.Off); n == 0 && errors.Is(err, io.EOF) && least-end.stamp < stampsSkipped/2 {
 			return end, errOlder
 		}
-		return end, fmt.Errorf("the checksum log is damaged or ends at byte %d, before the last checkpoint", end.off)
+		return end, fmt.Errorf("the checksum log is damaged or ends at byte %d, before the last checkpoint", end.Off)
 	}
 	return end, nil
 }
@@ -195,12 +167,12 @@ func (t *Table) appendLocked() {
 		f.end.stamp++ // so that checkpoints with different sums still have different stamps
 		return
 	}
-	off := f.end.off
+	off := f.end.Off
 	if _, err := f.log.WriteAt(f.end.appendFrame(nil, payload), off); err != nil {
 		f.failLocked(fmt.Errorf("append to %s: %w", f.path(logSuffix), err))
 		return
 	}
-	f.logBytes.Add(f.end.off - off)
+	f.logBytes.Add(f.end.Off - off)
 }
 
 // failLocked closes and removes the log after an I/O error, because its sums are about to be outdated. Even if the log

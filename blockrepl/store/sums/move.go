@@ -3,13 +3,12 @@ package sums
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"io/fs"
 	"math"
 	"path/filepath"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -18,7 +17,7 @@ import (
 // goes to:    the other Store
 //
 // Pages keep their places and the log keeps its stamps, so the table's state in memory fits both sets of files. A page
-// that cannot be read is left out, and so is as damaged in the new file as in the old one.
+// that stays unreadable is left out, and so is as damaged in the new file as in the old one.
 
 // Move copies a table to another Store. Its user calls Step until little is left, and then Hold, Finish, Switch and
 // Release. Only Release may run beside another call.
@@ -28,7 +27,7 @@ type Move struct {
 	base     string
 	borrowed bool // the table was opened only for this move
 
-	pages, log File
+	pages, log logfile.File
 	regions    []ref       // the version of each region that pages has
 	logged     logPosition // how far log has come
 	held       logPosition // the end of the table's log at the last Hold
@@ -36,7 +35,7 @@ type Move struct {
 
 // logPosition is an offset in one of the logs that a table has over time.
 type logPosition struct {
-	file  File // nil if the table has no log
+	file  logfile.File // nil if the table has no log
 	folds int64
 	off   int64
 }
@@ -57,7 +56,7 @@ func (s *Store) MoveClosed(id record.VolumeID, to *Store) *Move {
 	return m
 }
 
-func (f *files) positionLocked() logPosition { return logPosition{f.log, f.folds.Load(), f.end.off} }
+func (f *files) positionLocked() logPosition { return logPosition{f.log, f.folds.Load(), f.end.Off} }
 
 // Step durably copies about maxBytes, and estimates the bytes that are left.
 func (m *Move) Step(maxBytes int64) (copied, left int64, err error) {
@@ -66,7 +65,7 @@ func (m *Move) Step(maxBytes int64) (copied, left int64, err error) {
 	end := f.positionLocked()
 	f.logging.Unlock()
 	copied, left, err = m.copy(end, maxBytes)
-	if errors.Is(err, ErrSource) { // a fold has replaced the log; otherwise Finish meets the error again
+	if errors.Is(err, logfile.ErrRead) { // a fold has replaced the log; otherwise Finish meets the error again
 		return copied, 0, nil
 	}
 	return copied, left, err
@@ -82,13 +81,13 @@ func (m *Move) copy(end logPosition, maxBytes int64) (copied, left int64, err er
 		}
 		m.logged = logPosition{folds: end.folds}
 	}
-	n, err := CopyRange(m.log, end.file, m.logged.off, min(end.off-m.logged.off, maxBytes-copied))
+	n, err := logfile.Copy(m.log, end.file, m.logged.off, min(end.off-m.logged.off, maxBytes-copied))
 	m.logged.off += n
 	return copied + n, left + end.off - m.logged.off, err
 }
 
 // create durably replaces one of the new files by an empty one.
-func (m *Move) create(file *File, suffix string) error {
+func (m *Move) create(file *logfile.File, suffix string) error {
 	closeFiles(*file)
 	*file = nil
 	if err := m.to.files.MkdirAll(m.to.dir); err != nil {
@@ -141,7 +140,7 @@ func (m *Move) copyRegion(i int64, at ref) (copied int64, err error) {
 		err = m.create(&m.pages, pagesSuffix)
 	}
 	copyPage := func(page []byte, at ref, j int) bool {
-		if err != nil || at.leaf() != nil || m.t.files.readPage(page, at, i, j) != nil {
+		if err != nil || at.leaf() != nil || m.t.files.awaitPage(page, at, i, j) != nil {
 			return false
 		}
 		_, err = m.pages.WriteAt(page, at.offset(i, j))
@@ -186,7 +185,7 @@ func (m *Move) Release() {
 // Finish durably copies the rest. The result counts only if the Hold has lasted throughout.
 func (m *Move) Finish() error {
 	_, left, err := m.copy(m.held, math.MaxInt64)
-	if err != nil && !errors.Is(err, ErrSource) {
+	if err != nil && !errors.Is(err, logfile.ErrRead) {
 		return err
 	}
 	if m.log != nil && (m.held.file == nil || left > 0) { // a part of the log would give outdated sums
@@ -203,9 +202,9 @@ func (m *Move) Finish() error {
 	} else if err != nil {
 		return err
 	}
-	var copied File
+	var copied logfile.File
 	if err = m.create(&copied, patchesSuffix); err == nil {
-		_, err = CopyRange(copied, patches, 0, PatchesMax*slotBytes)
+		_, err = logfile.Copy(copied, patches, 0, PatchesMax*slotBytes)
 	}
 	closeFiles(patches, copied)
 	return err
@@ -246,37 +245,10 @@ func (a *account) moveTo(total *atomic.Int64) {
 	a.total.Add(a.own.Load())
 }
 
-func closeFiles(list ...File) {
+func closeFiles(list ...logfile.File) {
 	for _, file := range list {
 		if file != nil {
 			_ = file.Close() // all that matters was synced
 		}
 	}
-}
-
-// ErrSource means that CopyRange could not read.
-var ErrSource = errors.New("the file cannot be read")
-
-// CopyRange durably copies n bytes at off to the same place in another file. It stops at the end of from.
-func CopyRange(to, from File, off, n int64) (copied int64, err error) {
-	buf := make([]byte, max(0, min(n, 256<<10)))
-	for copied < n && err == nil {
-		var got int
-		if got, err = from.ReadAt(buf[:min(n-copied, int64(len(buf)))], off+copied); got == 0 {
-			break
-		}
-		if _, err := to.WriteAt(buf[:got], off+copied); err != nil {
-			return 0, err
-		}
-		copied += int64(got)
-	}
-	if copied > 0 {
-		if err := to.Sync(); err != nil {
-			return 0, err
-		}
-	}
-	if err != nil && !errors.Is(err, io.EOF) {
-		return copied, fmt.Errorf("%w at byte %d: %w", ErrSource, off+copied, err)
-	}
-	return copied, nil
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"syscall"
+	"time"
 )
 
 // comes from: a lookup of a sum that has not changed since the last fold
@@ -99,9 +101,9 @@ func (c *cachedRegion) bytes() int64 {
 
 var errPage = errors.New("wrong checksum")
 
-// readPage reads page j of region i.
+// readPage reads page j of region i. Any error but errOutage means that the page is lost.
 func (f *files) readPage(page []byte, at ref, i int64, j int) error {
-	n := 0
+	n, asked := 0, time.Now()
 	off := at.offset(i, j)
 	store := f.store()
 	file, err := f.pagesFile(false)
@@ -115,13 +117,16 @@ func (f *files) readPage(page []byte, at ref, i int64, j int) error {
 		return f.readPage(page, at, i, j)
 	case err == nil, errors.Is(err, io.EOF):
 		err = errPage
+	case errors.Is(err, syscall.EIO) && f.outage.mayPass(asked):
+		return errOutage
 	}
 	return fmt.Errorf("read the page at %d of %s: %w", off, f.path(pagesSuffix), err)
 }
 
 // load returns the leaf with the given index in the table, as of the last fold. It reads the leaf's page unless that is
-// cached. The sums of a damaged page are None.
-func (t *Table) load(number int64) *leaf {
+// cached. The sums of a damaged page are None. So are those of a page that cannot be read at present, but that is not
+// cached, and final is false.
+func (t *Table) load(number int64) (_ *leaf, final bool) {
 	defer t.files.store().evict()
 	i := number / regionLeaves
 	j := int(number % regionLeaves)
@@ -137,19 +142,25 @@ func (t *Table) load(number int64) *leaf {
 		t.mu.RUnlock()
 		switch {
 		case l != nil:
-			return l
+			return l, true
 		case r.cached == nil:
-			t.loadRegion(i, r.ref)
+			if _, final := t.loadRegion(i, r.ref); !final {
+				return noneLeaf, false
+			}
 			continue
 		}
 		l = &leaf{rest: None}
 		err := t.files.readPage(page[:], at, i, j)
+		if errors.Is(err, errOutage) {
+			t.files.lost(err)
+			return noneLeaf, false
+		}
 		if err == nil {
 			l = decodeLeaf(page[:])
 		}
 		if current := t.cacheLeaf(i, j, r.ref, l); current || err == nil {
 			t.files.lost(err)
-			return l
+			return l, true
 		}
 	}
 }
@@ -178,18 +189,23 @@ func decodeLeaf(page []byte) *leaf {
 	return leafOf(&all)
 }
 
-// loadRegion reads the page of region i and returns its refs. It caches them if at is still the region's ref.
-func (t *Table) loadRegion(i int64, at ref) [regionLeaves]ref {
+// loadRegion reads the page of region i and returns its refs. It caches them if at is still the region's ref. final is
+// false if the page cannot be read at present.
+func (t *Table) loadRegion(i int64, at ref) (refs [regionLeaves]ref, final bool) {
 	var page [pageBytes]byte
 	c := new(cachedRegion)
 	err := t.files.readPage(page[:], at, i, regionPage)
+	if errors.Is(err, errOutage) {
+		t.files.lost(err)
+		return refs, false
+	}
 	for j := range c.refs {
 		c.refs[j] = decodeRef(page[j*refBytes:])
 		if err != nil {
 			c.refs[j] = ref{place: allNone}
 		}
 	}
-	refs := c.refs
+	refs = c.refs
 	t.mu.Lock()
 	r := &t.regions[i]
 	current := r.ref == at
@@ -201,7 +217,7 @@ func (t *Table) loadRegion(i int64, at ref) [regionLeaves]ref {
 	if current {
 		t.files.lost(err)
 	}
-	return refs
+	return refs, true
 }
 
 // dropCached drops cached pages, region by region, until n bytes are free or none is left.

@@ -43,7 +43,7 @@ func (t *Table) loadPatches() {
 	defer file.Close() // nothing was written
 	header := make([]byte, headerBytes)
 	for i := range int64(PatchesMax) {
-		if n, _ := file.ReadAt(header, i*slotBytes); n < headerBytes {
+		if n, _ := (patient{file}).ReadAt(header, i*slotBytes); n < headerBytes {
 			return
 		}
 		t.patches.slots = append(t.patches.slots, decodeSlot(header))

@@ -4,7 +4,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"iter"
 	"log/slog"
@@ -16,28 +15,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
-
-// File is an open file.
-type File interface {
-	io.ReaderAt
-	io.WriterAt
-	Sync() error
-	Close() error
-}
-
-// Files is the file system of a Store. The methods are those of datadir.Files.
-type Files interface {
-	MkdirAll(dir string) error
-	Create(path string) (File, error)
-	Open(path string) (File, error)
-	Rename(from, to string) error
-	Remove(path string) error
-	List(dir string) ([]string, error)
-	SyncDir(dir string) error
-	Free(path string) (int64, error)
-}
 
 // A table's files are named by its volume's id in hexadecimal, and one of these suffixes.
 const (
@@ -48,7 +28,7 @@ const (
 
 // Store is the directory with the checksum tables of a disk. The tables share the bounds on memory.
 type Store struct {
-	files Files
+	files logfile.Files
 	dir   string
 	// shrink divides the bounds on logs and memory. It is 1, except in tests.
 	shrink int64
@@ -61,7 +41,7 @@ type Store struct {
 }
 
 // NewStore returns the store in dir, which is created when it is needed.
-func NewStore(files Files, dir string) *Store {
+func NewStore(files logfile.Files, dir string) *Store {
 	s := &Store{files: files, dir: dir, shrink: 1}
 	new(memory).add(s)
 	return s
@@ -84,19 +64,20 @@ type files struct {
 
 	// logging guards log and end, and is held over their I/O. It is taken before Table.mu.
 	logging  clock.Mutex
-	log      File // nil after a failure, until the next fold
+	log      logfile.File // nil after a failure, until the next fold
 	end      logEnd
 	synced   atomic.Uint64 // the Stamp (frame number) of the log as of the last Sync
 	logBytes atomic.Int64  // the length of the log, without the root
 	failed   atomic.Bool
 	retryIn  atomic.Int64 // calls of Tidy until failed files are tried again
 
-	opening sync.Mutex // guards pages
-	pages   File       // nil until it is needed
+	opening sync.Mutex   // guards pages
+	pages   logfile.File // nil until it is needed
 
 	hand    int // the region whose pages were dropped last; guarded by Table.mu
 	damaged atomic.Bool
 	losses  atomic.Int64
+	outage  outage
 }
 
 func (f *files) store() *Store { return f.home.Load() }
@@ -230,7 +211,7 @@ func (t *Table) resume(least Stamp) error {
 	f.log = file
 	f.end = end
 	f.synced.Store(uint64(least)) // later frames may be only in the page cache
-	f.logBytes.Store(end.off - int64(len(t.regions))*refBytes)
+	f.logBytes.Store(end.Off - int64(len(t.regions))*refBytes)
 	return nil
 }
 
@@ -304,7 +285,7 @@ func (t *Table) Close() {
 }
 
 // pagesFile returns the open file with the table's pages. With create, it creates the file if it is missing.
-func (f *files) pagesFile(create bool) (File, error) {
+func (f *files) pagesFile(create bool) (logfile.File, error) {
 	f.opening.Lock()
 	defer f.opening.Unlock()
 	if f.pages != nil {
@@ -323,17 +304,17 @@ func (f *files) pagesFile(create bool) (File, error) {
 	return file, err
 }
 
-// Losses returns a counter that grows whenever the open table finds that it has lost sums.
+// Losses returns a counter that grows whenever the open table finds that it has lost sums, or cannot read them.
 func (t *Table) Losses() int64 { return t.files.losses.Load() }
 
-// lost counts a page of checksums that could not be read, and logs a warning for the first such page. It does nothing
+// lost counts a page of checksums that could not be read, and logs a warning for the first that is lost. It does nothing
 // if err is nil.
 func (f *files) lost(err error) {
 	if err == nil {
 		return
 	}
 	f.losses.Add(1)
-	if !f.damaged.Swap(true) {
+	if !errors.Is(err, errOutage) && !f.damaged.Swap(true) {
 		f.warn("some checksums are lost; the next scrub makes them anew", err)
 	}
 }

@@ -186,7 +186,8 @@ func (t *Table) get(dst []Sum, first int64, wait bool) bool {
 			if !wait {
 				return false
 			}
-			t.load(first/leafBlocks).complete(part, int(first%leafBlocks))
+			stored, _ := t.load(first / leafBlocks)
+			stored.complete(part, int(first%leafBlocks))
 		}
 		dst = dst[len(part):]
 		first += int64(len(part))

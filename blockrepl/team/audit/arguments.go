@@ -23,7 +23,7 @@ var (
 	// operatorTexts lists the texts that are stored, and shown to every reader of the entry. They are named as in the API,
 	// or as the options of a volume.
 	operatorTexts = strings.Fields(`name to at client content label on_degraded bookmarks follow apart tags servers witnesses async
-		size copies keep history snapshots scrub_every heal_after iops bandwidth backup shared job
+		size copies keep history snapshots scrub_every heal_after iops bandwidth backup shared job uuid state receipt
 		kind address allow file_system initiators serial target`)
 	// adminTexts lists the texts that are stored, but may name a path, or volumes of any project.
 	adminTexts = strings.Fields(`server role disk path from image accept quarantine addr cluster volume volumes patterns source

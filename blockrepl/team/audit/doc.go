@@ -18,7 +18,8 @@
 //	line.go       the bytes of a line, and of a cursor
 //
 // No write of a volume waits for the trail. A command waits for at most half a second at each end, does not wait while
-// the trail is known to be slow or broken, and never fails because of the trail.
+// the trail is known to be slow or broken, and never fails because of the trail. While a server's disk fails or hangs, the
+// other servers copy its new lines from its memory.
 //
 // # Format
 //

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 func TestOnlyListedTextsAreStored(t *testing.T) {
@@ -16,7 +17,7 @@ func TestOnlyListedTextsAreStored(t *testing.T) {
 		want string
 	}{
 		{nil, "map[] false"},
-		{&client.CreateRequest{SizeBytes: 1 << 40, Servers: []string{"a", "b"}, Force: true}, "map[force:true servers:a,b size_bytes:1099511627776] false"},
+		{&client.CreateRequest{SizeBytes: 1 << 40, Servers: []string{"a", "b"}, IgnoreSpace: true, NoMajority: true}, "map[ignore_space:true no_majority:true servers:a,b size_bytes:1099511627776] false"},
 		{&client.SetRequest{IOPS: new(int64), Backup: new(false)}, "map[backup:false iops:0] false"},
 		{&client.JoinRequest{Secret: []byte("SECRET")}, "map[secret:(withheld)] true"},
 		{&client.InviteRequest{Server: "d", Keys: "SECRET"}, "map[keys:(withheld) server:d] true"},
@@ -27,7 +28,7 @@ func TestOnlyListedTextsAreStored(t *testing.T) {
 		{place("s3://me:SEC/RET@bucket"), "map[url:(withheld)] true"},
 		{place("https://host/bucket?signature=SECRET"), "map[url:(withheld)] true"},
 		{place("SECRET"), "map[url:(withheld)] true"},
-		{&client.BookmarkRequest{Name: "a\x1b[2J\n"}, `map[name:a\x1b[2J\n] false`},
+		{&client.SnapshotRequest{Name: "a\x1b[2J\n"}, `map[name:a\x1b[2J\n] false`},
 	} {
 		if got := fmt.Sprintln(Arguments(tt.body)); got != tt.want+"\n" {
 			t.Errorf("%+v: got %s, want %s", tt.body, got, tt.want)
@@ -57,7 +58,7 @@ func TestTeamSeesNothingOfAnother(t *testing.T) {
 			Args: map[string]string{"to": "x", "force": "true", "image": "/dev/lab", "volumes": "lab-db"}}}
 		view, visible := e.viewFor(shop)
 		text, _ := json.Marshal(view)
-		if visible != (tt.want != "") || view.Summary() != tt.want || strings.Contains(string(text), "lab") {
+		if visible != (tt.want != "") || wording.AuditSummary(view) != tt.want || strings.Contains(string(text), "lab") {
 			t.Errorf("%s: got %t, %s; want %q", tt.name, visible, text, tt.want)
 		}
 	}

@@ -49,11 +49,8 @@ type Cluster interface {
 type Peer struct {
 	ID     record.ServerID
 	Linked bool
-	Old    bool // the server is linked, and runs release 0.4.0, which keeps no trail
 	Door   bool
 }
-
-func (p Peer) answers() bool { return p.Linked && !p.Old }
 
 // Offer asks a server to fetch the lines that the caller has written.
 type Offer struct {
@@ -101,13 +98,16 @@ func (t *Trail) wakeCopyJobs() {
 
 // holders returns the peers that keep a copy of the whole trail, and can be asked now.
 func (t *Trail) holders() []Peer {
-	return slices.DeleteFunc(t.o.Cluster.Peers(), func(p Peer) bool { return p.Door || !p.answers() })
+	return slices.DeleteFunc(t.o.Cluster.Peers(), func(p Peer) bool { return p.Door || !p.Linked })
 }
 
 // offer asks the holder of that rank to fetch this server's lines.
 func (t *Trail) offer(ctx context.Context, rank int) {
 	t.mu.Lock()
 	count := t.written
+	if t.isStuckLocked() {
+		count = t.accepted
+	}
 	t.mu.Unlock()
 	copied := false
 	if holders := t.holders(); rank < len(holders) {
@@ -142,6 +142,7 @@ func (t *Trail) ServeFetch(q Want) (Page, error) {
 	if err := t.flush(loadWait); err != nil {
 		return Page{}, err
 	}
+	unwritten := t.unwritten() // before the store is read, so that no line falls between the two
 	page := Page{Writer: t.writer}
 	if err := t.Trouble(); err != nil {
 		page.Trouble = err.Error()
@@ -163,7 +164,7 @@ func (t *Trail) ServeFetch(q Want) (Page, error) {
 		}
 		if len(page.Lines) >= pageBytes {
 			page.More = true
-			break
+			return page, nil
 		}
 		lines, err := t.store.linesOf(b)
 		if err != nil {
@@ -173,6 +174,15 @@ func (t *Trail) ServeFetch(q Want) (Page, error) {
 			if l := &lines[i]; l.number > has[l.stream] {
 				page.Lines = l.appendTo(page.Lines)
 			}
+		}
+	}
+	for _, q := range unwritten {
+		if len(page.Lines) >= pageBytes {
+			page.More = true
+			break
+		}
+		if q.number > has[q.stream] {
+			page.Lines = q.appendTo(page.Lines)
 		}
 	}
 	return page, nil
@@ -281,7 +291,7 @@ var errNoLink = errors.New("there is no link to it")
 // gather fetches from each peer its own lines, and those of the servers that do not answer.
 func (t *Trail) gather(ctx context.Context) gathered {
 	peers := t.o.Cluster.Peers()
-	asked := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return !p.answers() })
+	asked := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return !p.Linked })
 	pages, failures := t.fetchAll(ctx, asked)
 	if len(failures) > 0 { // the others may have the lines of a server that is linked but silent
 		var later map[record.ServerID]error
@@ -300,8 +310,6 @@ func (t *Trail) gather(ctx context.Context) gathered {
 			failures[p.ID] = errNoLink
 		}
 		switch page := pages[p.ID]; {
-		case p.Old:
-			g.missing = append(g.missing, gap{what: fmt.Sprintf("server %s runs an older version, which does not record the commands that it receives", p.ID)})
 		case failures[p.ID] != nil:
 			g.missing = append(g.missing, gap{fmt.Sprintf("the newest entries of server %s may be missing", p.ID), failures[p.ID].Error()})
 		default:

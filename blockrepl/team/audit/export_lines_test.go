@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 // foreignLine returns a line of another cluster's server b. Its numbers count from the present.
@@ -37,7 +38,7 @@ func TestImportedEntriesAreReadOnceAtEveryServer(t *testing.T) {
 		}
 		l.at("a").Spread(l.t.Context())
 		got := l.read("c", client.AuditQuery{})
-		if len(got.Entries) != 2 || got.Entries[0].Where() != "north/b" || got.Entries[1].Command != "two" || len(got.Missing) > 0 {
+		if len(got.Entries) != 2 || wording.AuditPlace(got.Entries[0]) != "north/b" || got.Entries[1].Command != "two" || len(got.Missing) > 0 {
 			l.t.Errorf("got %+v", got)
 		}
 	})

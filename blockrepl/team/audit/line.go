@@ -3,12 +3,13 @@ package audit
 import (
 	"bytes"
 	"fmt"
-	"hash/crc32"
 	"maps"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
 
 // lane is one of the three series of files.
@@ -60,19 +61,15 @@ type line struct {
 	entry            []byte // an Entry as JSON, or closing
 }
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
 func (l *line) appendTo(b []byte) []byte {
 	text := fmt.Appendf(nil, "%s %d %d %s %s", l.stream, l.number, l.previous, l.id, l.entry)
-	return fmt.Appendf(b, "%08x %s\n", crc32.Checksum(text, castagnoli), text)
+	return logfile.CRCLines.Append(b, text)
 }
 
-// parseLine parses a line with its line break. The entry of the result points into text.
-func parseLine(text []byte) (l line, ok bool) {
-	text, whole := bytes.CutSuffix(text, []byte("\n"))
-	sum, text, _ := bytes.Cut(text, []byte(" "))
-	want, err := strconv.ParseUint(string(sum), 16, 32)
-	if !whole || err != nil || uint32(want) != crc32.Checksum(text, castagnoli) {
+// parseLine parses a line with its line break. The entry of the result points into row.
+func parseLine(row []byte) (l line, ok bool) {
+	text, ok := logfile.CRCLines.Parse(row)
+	if !ok {
 		return l, false
 	}
 	fields := bytes.SplitN(text, []byte(" "), 5)
@@ -80,11 +77,10 @@ func parseLine(text []byte) (l line, ok bool) {
 		return l, false
 	}
 	l = line{stream: stream(fields[0]), id: string(fields[3]), entry: fields[4]}
-	if l.number, err = strconv.ParseInt(string(fields[1]), 10, 64); err != nil {
-		return l, false
-	}
-	l.previous, err = strconv.ParseInt(string(fields[2]), 10, 64)
-	return l, err == nil
+	var errNumber, errPrevious error
+	l.number, errNumber = strconv.ParseInt(string(fields[1]), 10, 64)
+	l.previous, errPrevious = strconv.ParseInt(string(fields[2]), 10, 64)
+	return l, errNumber == nil && errPrevious == nil
 }
 
 // position holds a number for each stream. A stream that it lacks counts as 0.

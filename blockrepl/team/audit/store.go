@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"maps"
@@ -18,6 +17,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
 
 // Comes from: the job that writes the trail. Does: appends lines to files, deletes the oldest files, and keeps an index
@@ -114,7 +114,7 @@ func (s *store) load() error {
 }
 
 func (s *store) loadFile(in lane, f *file, newest bool) error {
-	text, err := s.read(s.path(in, f), 0, fileReadMax)
+	text, err := logfile.Read(s.fs, s.path(in, f), 0, fileReadMax)
 	f.size = int64(len(text))
 	if err != nil {
 		return err
@@ -147,26 +147,12 @@ func intactLength(text []byte) int {
 	return end
 }
 
-// read returns up to n bytes of a file.
-func (s *store) read(path string, off, n int64) ([]byte, error) {
-	f, err := s.fs.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.NewSectionReader(f, off, n))
-	if err != nil {
-		return text, fmt.Errorf("read %s: %w", path, err)
-	}
-	return text, nil
-}
-
 // linesOf returns the intact lines of a block. A block whose file was deleted meanwhile has none.
 func (s *store) linesOf(b *block) (lines []line, err error) {
-	text, err := s.read(b.path, b.off, b.end-b.off)
+	text, err := logfile.Read(s.fs, b.path, b.off, b.end-b.off)
 	thinned := b.file.thinned.Load() // after the read, during which the file may have been replaced
 	if thinned {
-		text, err = s.read(b.path, 0, fileReadMax)
+		text, err = logfile.Read(s.fs, b.path, 0, fileReadMax)
 	}
 	for row := range bytes.Lines(text) {
 		if l, ok := parseLine(row); ok && (!thinned || l.number > b.before[l.stream] && l.number <= b.last[l.stream]) {
@@ -223,28 +209,17 @@ func (s *store) fileFor(in lane, number int64) *file {
 
 // write durably writes batch at the end of f, and line breaks over the rest of what a failed write has left.
 func (s *store) write(in lane, f *file, batch []byte) error {
-	open := s.fs.Open
 	if f.size == 0 {
-		open = s.fs.Create
 		f.dirty = 0
 		if err := s.fs.MkdirAll(s.dir); err != nil {
 			return err
 		}
 	}
-	out, err := open(s.path(in, f))
-	if err != nil {
-		f.sealed = f.size > 0 && errors.Is(err, fs.ErrNotExist)
-		return err
-	}
 	f.dirty = max(f.dirty, f.size+int64(len(batch)))
-	_, err = out.WriteAt(slices.Concat(batch, bytes.Repeat([]byte("\n"), int(f.dirty-f.size)-len(batch))), f.size)
+	blanks := bytes.Repeat([]byte("\n"), int(f.dirty-f.size)-len(batch))
+	err := logfile.Append(s.fs, s.path(in, f), f.size, slices.Concat(batch, blanks))
+	f.sealed = f.size > 0 && errors.Is(err, fs.ErrNotExist)
 	if err == nil {
-		err = out.Sync()
-	}
-	if err == nil && f.size == 0 {
-		err = s.fs.SyncDir(s.dir)
-	}
-	if err = errors.Join(err, out.Close()); err == nil {
 		f.dirty = 0
 	}
 	return err

@@ -2,12 +2,12 @@ package audit
 
 import (
 	"bytes"
-	"errors"
 	"maps"
 	"path/filepath"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
 
 // Comes from: a lane that is too long. Does: deletes the oldest lines of the team that has the most, so that one team's
@@ -54,7 +54,7 @@ func (s *store) thin(in lane, f *file, team string) (freed int64, err error) {
 		return f.size, s.remove(in, f)
 	}
 	path := s.path(in, f)
-	text, err := s.read(path, 0, f.size)
+	text, err := logfile.Read(s.fs, path, 0, f.size)
 	if err != nil {
 		return 0, err
 	}
@@ -78,12 +78,7 @@ func (s *store) thin(in lane, f *file, team string) (freed int64, err error) {
 // replace gives a file a new content. A crash leaves the old content or the new, and both are valid.
 func (s *store) replace(path string, text []byte) error {
 	draft := filepath.Join(s.dir, "draft")
-	out, err := s.fs.Create(draft)
-	if err != nil {
-		return err
-	}
-	_, err = out.WriteAt(text, 0)
-	if err = errors.Join(err, out.Sync(), out.Close()); err != nil {
+	if err := logfile.Append(s.fs, draft, 0, text); err != nil {
 		return err
 	}
 	return s.fs.Rename(draft, path)

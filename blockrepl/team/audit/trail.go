@@ -160,9 +160,13 @@ func (t *Trail) End(e *Entry) {
 	count := t.enqueueLocked(beginnings, e.ID, e.Time, []byte(closing))
 	t.mu.Unlock()
 	deadline := time.Now().Add(commandWait)
-	if !refused && t.awaitDisk(count, deadline) {
-		t.awaitCopy(count, deadline)
+	if refused {
+		return
 	}
+	if !t.awaitDisk(count, deadline) {
+		t.wakeCopyJobs()
+	}
+	t.awaitCopy(count, deadline)
 }
 
 // Record records something that is already over. It does not block, and bounds the rate of each sender.
@@ -209,7 +213,24 @@ func (t *Trail) enqueueLocked(in lane, id string, at time.Time, entry []byte) in
 	if t.writeErr == nil { // otherwise the job retries by itself
 		t.writeJob.Wake()
 	}
+	if t.isStuckLocked() {
+		t.wakeCopyJobs()
+	}
 	return t.accepted
+}
+
+// isStuckLocked reports whether the disk fails or hangs. Other servers then copy the queued lines.
+func (t *Trail) isStuckLocked() bool { return t.slowDisk || t.writeErr != nil }
+
+// unwritten returns the queued lines, with their numbers, if the disk fails or hangs.
+func (t *Trail) unwritten() []queued {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.isStuckLocked() {
+		return nil
+	}
+	t.numberLocked(t.store.position())
+	return slices.Clone(t.queue)
 }
 
 // update changes the guarded fields, and wakes the goroutines in await.
@@ -246,7 +267,7 @@ func (t *Trail) await(deadline time.Time, done func() bool) bool {
 func (t *Trail) awaitDisk(count int64, deadline time.Time) (written bool) {
 	if !t.await(deadline, func() bool {
 		written = t.written >= count
-		return written || t.slowDisk || t.writeErr != nil
+		return written || t.isStuckLocked()
 	}) {
 		t.update(func() { t.slowDisk = t.written < count })
 	}

@@ -20,8 +20,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -187,7 +189,7 @@ func (l *lab) want(server, entries, missing string) {
 func (l *lab) edit(server string, change func([]byte) []byte) {
 	const path = "/data/audit/changes.000001"
 	files := l.disks[server].Files
-	text, _ := (&store{fs: files}).read(path, 0, fileReadMax) // the file may be new
+	text, _ := logfile.Read(files, path, 0, fileReadMax) // the file may be new
 	err := files.MkdirAll("/data/audit")
 	f, createErr := files.Create(path)
 	if err = errors.Join(err, createErr); err == nil {
@@ -391,7 +393,7 @@ func TestBrokenDiskDelaysOneCommandAndFailsNone(t *testing.T) {
 		if err := l.at("a").Trouble(); !errors.Is(err, syscall.ENOSPC) || time.Since(began) > 0 {
 			t.Errorf("the trouble is %v after %v", err, time.Since(began))
 		}
-		l.want("b", "before:done", "server a cannot write its newest entries: no space")
+		l.want("b", "before:done full:done", "server a cannot write its newest entries: no space")
 		l.disks["a"].fails.Store(false)
 		time.Sleep(10 * time.Second)
 		l.disks["a"].delay.Store(int64(time.Minute))
@@ -410,6 +412,18 @@ func TestBrokenDiskDelaysOneCommandAndFailsNone(t *testing.T) {
 		l.stop("a")
 		l.start("a")
 		l.want("a", "before:done full:done hung:done later:done", "")
+	})
+}
+
+// Bug: the entries of a server that could not write were only in its memory.
+func TestEntryThatCannotBeWrittenOutlivesItsServer(t *testing.T) {
+	inLab(t, "a b", func(l *lab) {
+		l.run("a", "before", client.OutcomeDone)
+		l.disks["a"].fails.Store(true)
+		l.run("a", "full", client.OutcomeDone)
+		l.run("a", "still", client.OutcomeDone)
+		l.stop("a")
+		l.want("b", "before:done full:done still:done", "server a may be missing")
 	})
 }
 
@@ -461,7 +475,7 @@ func TestFormatIsStable(t *testing.T) {
 		// The second line is damaged, and the fourth is torn.
 		l.want("a", "snapshot rollback:unknown volume create:done", "changes that server b recorded up to 2000-01-01T00:00:02Z are missing")
 		rest, err := l.at("a").Read(l.t.Context(), client.AuditQuery{After: "1,b/0a0b0c0d/c=9bkkzsflvk"}, Scope{Limited: true, Projects: []string{"00000000000000a1"}})
-		if err != nil || len(rest.Entries) != 1 || len(rest.Missing) > 0 || rest.Entries[0].Summary() != "snapshot rollback shop-db to=monday" {
+		if err != nil || len(rest.Entries) != 1 || len(rest.Missing) > 0 || wording.AuditSummary(rest.Entries[0]) != "snapshot rollback shop-db to=monday" {
 			t.Errorf("behind the cursor: %+v, %v", rest, err)
 		}
 	})

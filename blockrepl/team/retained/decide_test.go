@@ -7,32 +7,22 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 )
 
-func TestHeldExcessStopsOnlyOnADiskThatIsGettingShort(t *testing.T) {
+func TestExcessStopsOnlyOnADiskThatIsGettingShort(t *testing.T) {
 	const gib = 1 << 30
 	for name, c := range map[string]struct {
-		held, free, claims int64
-		lenient, want      bool
+		named, free, claims int64
+		want                bool
 	}{
-		"within the bound":                 {held: 10, free: 1},
-		"half empty, whatever is promised": {held: 11, free: 501, claims: 5000},
-		"the others need the rest":         {held: 11, free: 300, claims: 300, want: true},
-		"the others need less":             {held: 11, free: 300, claims: 200},
-		"others without a quota":           {held: 11, free: 90, want: true},
-		"after an upgrade":                 {held: 11, free: 90, claims: 300, lenient: true},
-		"after an upgrade, nearly full":    {held: 11, free: 2, lenient: true, want: true},
+		"within the bound":                 {named: 10, free: 1},
+		"half empty, whatever is promised": {named: 11, free: 501, claims: 5000},
+		"the others need the rest":         {named: 11, free: 300, claims: 300, want: true},
+		"the others need less":             {named: 11, free: 300, claims: 200},
+		"others without a quota":           {named: 11, free: 90, want: true},
 	} {
-		a := account{ProjectRetained: client.ProjectRetained{BoundBytes: 10 * gib, Lenient: c.lenient}, heldBytes: c.held * gib}
+		a := account{ProjectRetained: client.ProjectRetained{BoundBytes: 10 * gib, SnapshotBytes: c.named * gib}}
 		if got := a.stops(reclaim.Disk{Free: c.free * gib, Total: 1000 * gib, Reserve: gib / 4}, c.claims*gib); got != c.want {
 			t.Errorf("%s: stops is %v", name, got)
 		}
-	}
-}
-
-func TestHistoryNeverMakesASnapshotExcess(t *testing.T) {
-	a := account{ProjectRetained: client.ProjectRetained{BoundBytes: 10, SnapshotBytes: 9, HistoryBytes: 9}}
-	got := [...]reclaim.Excess{a.excess(reclaim.History, 0), a.excess(reclaim.Named, 0), a.excess(reclaim.Named, 2)}
-	if want := [...]reclaim.Excess{reclaim.Beyond, reclaim.Within, reclaim.Beyond}; got != want {
-		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
@@ -40,16 +30,14 @@ func TestBacklogsShareTheRestOfTheBoundOnAShortDisk(t *testing.T) {
 	const gib = 1 << 30
 	for name, c := range map[string]struct {
 		bound, free, want int64
-		lenient, limited  bool
+		limited           bool
 	}{
-		"no bound":                      {free: 1},
-		"room on the disk":              {bound: 10, free: 200},
-		"short":                         {bound: 10, free: 90, want: 2, limited: true},
-		"beyond the bound":              {bound: 3, free: 90, limited: true},
-		"after an upgrade":              {bound: 10, free: 90, lenient: true},
-		"after an upgrade, nearly full": {bound: 10, free: 2, lenient: true, want: 2, limited: true},
+		"no bound":         {free: 1},
+		"room on the disk": {bound: 10, free: 200},
+		"short":            {bound: 10, free: 90, want: 2, limited: true},
+		"beyond the bound": {bound: 3, free: 90, limited: true},
 	} {
-		a := account{ProjectRetained: client.ProjectRetained{BoundBytes: c.bound * gib, SnapshotBytes: 4 * gib, Lenient: c.lenient}}
+		a := account{ProjectRetained: client.ProjectRetained{BoundBytes: c.bound * gib, SnapshotBytes: 4 * gib}}
 		if got, limited := a.backlogMax(reclaim.Disk{Free: c.free * gib, Total: 1000 * gib, Reserve: gib / 4}, 3); got != c.want*gib || limited != c.limited {
 			t.Errorf("%s: got %d, %v", name, got, limited)
 		}
@@ -63,8 +51,8 @@ func TestBacklogOfAJoinedServerIsBoundedBeforeOthersLoseData(t *testing.T) {
 		"short, but nothing is in danger":   {free: d.Total / 20},
 		"before history":                    {free: d.Ample() + mib, share: 100 * mib, want: 100 * mib},
 		"before history, with no share":     {free: d.Ample() + mib, want: catchUpBytes},
-		"before named snapshots":            {free: d.Scarce() + mib, share: mib, want: mib},
-		"before named snapshots, with none": {free: d.Scarce() + mib, want: 1},
+		"before removed volumes":            {free: d.Scarce() + mib, share: mib, want: mib},
+		"before removed volumes, with none": {free: d.Scarce() + mib, want: 1},
 	} {
 		d.Free = c.free
 		if got := joinedBacklogMax(d, c.share); got != c.want {

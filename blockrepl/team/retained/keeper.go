@@ -2,7 +2,6 @@ package retained
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -13,16 +12,16 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
-	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a timer, package reclaim, and commands. Does: keeps the accounts of the projects on this server. Goes to:
+// Comes from: a timer, and commands. Does: keeps the accounts of the projects on this server. Goes to:
 // shed.go, stop.go, backlog.go and the reports.
 
 // every is the interval between two measurements, in a cluster that has projects.
@@ -34,9 +33,8 @@ type Keeper struct {
 	dir     *dirsync.Directory
 	lookups disks.Lookups // the calls that hang, by store or place
 
-	mu       sync.Mutex                 // guards the fields below; never held while blocking
-	predict  func(*volume.Volume) int64 // Removals.BytesOnceRemoved; nil before Start
-	accounts map[string]*account        // by project id. Invariant: each is the sum of its parts in living and removed
+	mu       sync.Mutex          // guards the fields below; never held while blocking
+	accounts map[string]*account // by project id. Invariant: each is the sum of its parts in living and removed
 	living   map[*volume.Volume]livingPart
 	removed  []removedPart       // oldest first; replaced as a whole
 	stopped  map[string][]string // the names of the volumes that this server stops, by project id
@@ -55,16 +53,12 @@ func New(host *volume.Host, dir *dirsync.Directory) *Keeper {
 	useRoute.Serve(host.Relay, func(context.Context, relay.None) (Uses, error) { return k.Uses(), nil })
 	stopRoute.Serve(host.Relay, k.serveStop)
 	backlogRoute.Serve(host.Relay, k.serveBacklogs)
-	tooLargeRoute.Serve(host.Relay, k.serveTooLarge)
 	return k
 }
 
 // Start adds the jobs. They are two, so that a deletion which hangs lets no stopped volume write again.
 func (k *Keeper) Start(removals Removals) {
-	k.mu.Lock()
-	k.predict = removals.BytesOnceRemoved
-	k.mu.Unlock()
-	k.measure() // before package reclaim first asks
+	k.measure() // before the first command asks
 	k.repeat("measure retained data", func(ctx context.Context) error {
 		k.measure()
 		k.stopExcess(ctx)
@@ -101,7 +95,8 @@ func (k *Keeper) measure() {
 	for _, v := range k.host.All() {
 		if p, found := t.ProjectOfVolume(v.ID()); found && v.SnapshotStore != nil {
 			living[v] = k.measurePart(v, p.ID, v.Store().ID, v.SnapshotStore.Use)
-			accounts[p.ID].replace(snapshot.Use{}, living[v].Use)
+			accounts[p.ID].HistoryBytes += living[v].History
+			accounts[p.ID].SnapshotBytes += living[v].Named
 		}
 	}
 	k.mu.Lock()
@@ -132,30 +127,6 @@ func (k *Keeper) countRemovedLocked() {
 	}
 }
 
-func (a *account) replace(was, now snapshot.Use) {
-	a.HistoryBytes += now.History - was.History
-	a.SnapshotBytes += now.Named - was.Named
-	a.heldBytes += now.Held - was.Held
-}
-
-// Excess measures v again, and says whether its data of a class lies beyond the bound after a growth by more bytes.
-func (k *Keeper) Excess(v *volume.Volume, class reclaim.Class, more int64) reclaim.Excess {
-	if len(k.dir.Metadata().Projects()) == 0 {
-		return reclaim.Within
-	}
-	now := v.SnapshotStore.Use()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	was, found := k.living[v]
-	if !found {
-		return reclaim.Within
-	}
-	k.living[v] = livingPart{project: was.project, Use: now}
-	a := k.accounts[was.project]
-	a.replace(was.Use, now)
-	return a.excess(class, more)
-}
-
 // accountOf returns a copy of a project's account, which is zero for an unknown id.
 func (k *Keeper) accountOf(project string) account {
 	k.mu.Lock()
@@ -175,8 +146,8 @@ func (k *Keeper) CheckGrowth(p directory.Project) error {
 	if !a.IsExceeded() {
 		return nil
 	}
-	return fault.Because(client.CauseOverQuota, fmt.Errorf("%w: the snapshots of project %s take %s on server %s, and its bound is %s; remove its oldest snapshots, or have an admin type: blockrepl project set %[2]s --max-retained SIZE",
-		replica.ErrRefused, p.Name, units.Bytes(a.SnapshotBytes), k.host.ID, units.Bytes(a.BoundBytes)))
+	return fault.Because(client.CauseOverQuota, finding.Errorf("%w: the snapshots of project %s take %s on server %s, and its bound is %s; remove its oldest snapshots, or have an admin type: %v",
+		replica.ErrRefused, p.Name, units.Bytes(a.SnapshotBytes), k.host.ID, units.Bytes(a.BoundBytes), finding.Run("project set", p.Name, "--max-retained", "SIZE")))
 }
 
 // Uses has one server's figures, by project id.
@@ -199,7 +170,7 @@ func (k *Keeper) Uses() Uses {
 	return uses
 }
 
-// AskAll returns the figures of this server, and of the others that answer soon. Servers of 0.5.0 have none.
+// AskAll returns the figures of this server, and of the others that answer soon.
 func (k *Keeper) AskAll(ctx context.Context) (all []Uses) {
 	servers := append([]record.ServerID{k.host.ID}, k.dir.View().Peers().Where(directory.Seen.Linked)...)
 	for _, a := range useRoute.Within(k.host.PeerTimeout/2).All(ctx, k.host.Relay, servers, relay.None{}) {
@@ -215,7 +186,7 @@ func Describe(p *client.Project, servers ...Uses) {
 	var stopped []string
 	for _, uses := range servers {
 		use := uses[p.ID]
-		use.BoundBytes, use.Default, use.Lenient = worst.BoundBytes, worst.Default, worst.Lenient
+		use.BoundBytes, use.Default = worst.BoundBytes, worst.Default
 		stopped = append(stopped, use.Stopped...)
 		if use.IsExceeded() && !worst.IsExceeded() || use.IsExceeded() == worst.IsExceeded() && use.Bytes() > worst.Bytes() {
 			worst = use

@@ -8,19 +8,17 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
-	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a timer. Does: deletes the oldest history and removed volumes of a project that is beyond its bound. Goes
-// to: packages snapshot and lifecycle.
+// Comes from: a timer. Does: deletes the oldest history and removed volumes of a project that is beyond its bound, on
+// the disks of this server that are short. Goes to: packages snapshot and lifecycle.
 
 const (
 	// removedEvery is how often a removed volume is measured again. It grows when a clone stops sharing its blocks.
@@ -35,14 +33,10 @@ const (
 type Removals interface {
 	// RemovedBytes returns the disk space that a removed volume takes here.
 	RemovedBytes(context.Context, *datadir.Entry) (int64, error)
-	// BytesOnceRemoved predicts RemovedBytes for a running volume.
-	BytesOnceRemoved(*volume.Volume) int64
-	// IsOnFullDisk reports whether a removed volume takes space on a disk that is nearly full.
-	IsOnFullDisk(*datadir.Entry) bool
-	// DiscardRemoved deletes a removed volume for good, on all its servers.
-	DiscardRemoved(context.Context, *datadir.Entry) error
-	// DiscardRemovedCopy deletes only this server's copy of a removed volume, if the other copies suffice for an undelete.
-	DiscardRemovedCopy(context.Context, *datadir.Entry) (everywhere bool, err error)
+	// DiskOfRemoved returns the state of the disk with a removed volume's image.
+	DiskOfRemoved(*datadir.Entry) reclaim.Disk
+	// DiscardRemoved deletes this server's copy of a removed volume, and reports why.
+	DiscardRemoved(ctx context.Context, e *datadir.Entry, why string) error
 	// PlaceOf names the disks on which the other calls for a removed volume may hang. It does not use those disks.
 	PlaceOf(*datadir.Entry) string
 }
@@ -123,33 +117,26 @@ func (s *shedder) accountToShed(project string) account {
 	return a
 }
 
-// shed deletes until p is within its bound. Of history and removed volumes, the kind that takes more gives way.
+// shed deletes until p is within its bound, or has nothing left on a disk that is short.
+// Of history and removed volumes, the kind that takes more gives way.
 func (s *shedder) shed(ctx context.Context, p directory.Project) error {
-	if a := s.accountOf(p.ID); !a.exceeds(a.Bytes()) || a.Lenient && s.oldestToGo(p, &a) < 0 {
-		return nil
-	}
 	for range stepsMax {
-		s.measureRemoved(ctx) // anew each time, because other servers delete too
-		s.measure()
 		a := s.accountToShed(p.ID)
 		if !a.exceeds(a.Bytes()) || ctx.Err() != nil {
 			return nil
 		}
-		dropHistory := func() bool { return !a.Lenient && s.dropHistory(p.ID) }
-		if a.HistoryBytes > a.RemovedBytes && dropHistory() {
-			continue
+		if a.HistoryBytes <= a.RemovedBytes || !s.dropHistory(p.ID) {
+			if done, err := s.discardOldest(ctx, p); err != nil || !done && !s.dropHistory(p.ID) {
+				return err
+			}
 		}
-		if done, err := s.discardOldest(ctx, p, &a); err != nil || !done && !dropHistory() {
-			return err
-		}
-		if a.Lenient {
-			clock.Sleep(ctx, space.Every) // until the disk shows the space, so that no more goes than it needs
-		}
+		s.measureRemoved(ctx)
+		s.measure()
 	}
 	return nil
 }
 
-// dropHistory shortens the largest history of a project that can be shortened, and reports whether there was one.
+// dropHistory shortens the largest history of a project that lies on a short disk, and reports whether there was one.
 func (s *shedder) dropHistory(project string) bool {
 	volumes := slices.Clone(s.host.All())
 	s.mu.Lock()
@@ -157,26 +144,24 @@ func (s *shedder) dropHistory(project string) bool {
 	slices.SortStableFunc(volumes, func(a, b *volume.Volume) int { return cmp.Compare(s.living[b].History, s.living[a].History) })
 	s.mu.Unlock()
 	return slices.ContainsFunc(volumes, func(v *volume.Volume) bool {
+		if space := v.Store().Reclaim; !isShort(space.Disk(), 0) && !isShort(space.Log().Disk(), 0) {
+			return false
+		}
 		dropped, err := disks.Look(&s.lookups, v.Store().ID, patience, func() (bool, error) { return v.SnapshotStore.DropHistory(), nil })
 		return err == nil && dropped
 	})
 }
 
 // oldestToGo returns the index of the oldest removed volume of p that may go, or -1.
-func (s *shedder) oldestToGo(p directory.Project, a *account) int {
+func (s *shedder) oldestToGo(p directory.Project) int {
 	return slices.IndexFunc(s.removed, func(r removedPart) bool {
-		return r.project == p.ID && r.bytes > 0 && s.failed[r.place] == nil && (!a.Lenient || s.isOnFullDisk(r))
+		return r.project == p.ID && r.bytes > 0 && s.failed[r.place] == nil && isShort(s.removals.DiskOfRemoved(&r.entry), 0)
 	})
 }
 
-func (s *shedder) isOnFullDisk(r removedPart) bool {
-	full, err := disks.Look(&s.lookups, r.place, patience, func() (bool, error) { return s.removals.IsOnFullDisk(&r.entry), nil })
-	return err == nil && full
-}
-
 // discardOldest deletes the oldest removed volume of p that may go. It reports whether the account has changed.
-func (s *shedder) discardOldest(ctx context.Context, p directory.Project, a *account) (done bool, err error) {
-	if s.oldestToGo(p, a) < 0 {
+func (s *shedder) discardOldest(ctx context.Context, p directory.Project) (done bool, err error) {
+	if s.oldestToGo(p) < 0 {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 4*s.host.PeerTimeout)
@@ -188,7 +173,7 @@ func (s *shedder) discardOldest(ctx context.Context, p directory.Project, a *acc
 	s.measureRemoved(ctx)
 	s.measure()
 	now := s.accountToShed(p.ID)
-	i := s.oldestToGo(p, &now)
+	i := s.oldestToGo(p)
 	if i < 0 || !now.exceeds(now.Bytes()) {
 		return true, nil
 	}
@@ -196,27 +181,12 @@ func (s *shedder) discardOldest(ctx context.Context, p directory.Project, a *acc
 	return true, nil
 }
 
-// discard deletes a removed volume, or notes that its place has failed. A lenient bound acts only for a full disk, so it
-// takes only the copy on that disk, if it can.
+// discard deletes a removed volume, or notes that its place has failed.
 func (s *shedder) discard(ctx context.Context, p directory.Project, a *account, r removedPart) {
 	e := &r.entry
-	event := client.StateChange{Volume: e.Name, Kind: client.EventEvicted, Fact: e.UUID.String() + " kept=no",
-		Text: fmt.Sprintf("the removed volume %s is deleted early, because project %s retains more than %s", e.Aside(e.Name), p.Name, units.Bytes(a.BoundBytes))}
-	lenient := a.Lenient
+	why := fmt.Sprintf("its disk is short of space, and project %s retains more than %s", p.Name, units.Bytes(a.BoundBytes))
 	_, err := disks.Look(&s.lookups, r.place, patience, func() (none struct{}, err error) {
-		everywhere := true
-		if lenient {
-			everywhere, err = s.removals.DiscardRemovedCopy(ctx, e)
-		} else {
-			err = s.removals.DiscardRemoved(ctx, e)
-		}
-		if !everywhere {
-			event.Fact, event.Text = "", "this server's copy of "+event.Text+" and the disk is nearly full"
-		}
-		if err == nil {
-			s.host.Emit(event)
-		}
-		return none, err
+		return none, s.removals.DiscardRemoved(ctx, e, why)
 	})
 	if err != nil {
 		s.failed[r.place] = fmt.Errorf("delete %s of project %s: %w", e.Aside(e.Name), p.Name, err)

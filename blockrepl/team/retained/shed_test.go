@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 )
 
 // hungRemovals hangs, whatever the context says, for the volumes called "hung".
@@ -18,20 +19,21 @@ type hungRemovals struct {
 
 func (hungRemovals) PlaceOf(e *datadir.Entry) string { return e.Name }
 
-func (h hungRemovals) IsOnFullDisk(e *datadir.Entry) bool {
+func (hungRemovals) DiskOfRemoved(*datadir.Entry) reclaim.Disk { return reclaim.Disk{} }
+
+func (h hungRemovals) hang(e *datadir.Entry) {
 	if e.Name == "hung" {
 		<-h.until
 	}
-	return true
 }
 
 func (h hungRemovals) RemovedBytes(_ context.Context, e *datadir.Entry) (int64, error) {
-	h.IsOnFullDisk(e)
+	h.hang(e)
 	return 5, nil
 }
 
-func (h hungRemovals) DiscardRemoved(_ context.Context, e *datadir.Entry) error {
-	h.IsOnFullDisk(e)
+func (h hungRemovals) DiscardRemoved(_ context.Context, e *datadir.Entry, _ string) error {
+	h.hang(e)
 	return context.Canceled
 }
 
@@ -48,13 +50,11 @@ func TestHungStoreDelaysTheDeletionsOnOtherDisksOnlyOnce(t *testing.T) {
 			s.removed = append(s.removed, r)
 		}
 		s.countRemovedLocked()
-		lenient := *a
-		lenient.Lenient = true
-		if i := s.oldestToGo(p, &lenient); i != 2 || a.RemovedBytes != 7+7+5 {
-			t.Errorf("a lenient bound takes volume %d, of %d bytes in all", i, a.RemovedBytes)
+		if a.RemovedBytes != 7+7+5 {
+			t.Errorf("the removed volumes count with %d bytes", a.RemovedBytes)
 		}
 		s.discard(t.Context(), p, a, s.removed[0])
-		if i, bytes, took := s.oldestToGo(p, a), s.accountToShed(p.ID).RemovedBytes, time.Since(began); i != 2 || bytes != 5 || took != patience {
+		if i, bytes, took := s.oldestToGo(p), s.accountToShed(p.ID).RemovedBytes, time.Since(began); i != 2 || bytes != 5 || took != patience {
 			t.Errorf("after %v, volume %d is next, and %d bytes count", took, i, bytes)
 		}
 	})

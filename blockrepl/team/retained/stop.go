@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: each measurement. Does: has all members of a volume pause its writes, while its held snapshots exceed the
+// Comes from: each measurement. Does: has all members of a volume pause its writes, while its named snapshots exceed the
 // bound on a disk of this server that is getting short. Goes to: volume.Volume.PauseWrites.
 //
 // The copy does not call itself full, because the master would exclude it, and it would then miss the record that
@@ -46,7 +46,7 @@ func (k *Keeper) mustStop(v *volume.Volume) (project string, stops bool) {
 	k.mu.Unlock()
 	a := k.accountOf(part.project)
 	// A former member gets no writes, and never learns that the snapshot was removed.
-	if listed, _ := k.dir.Metadata().Volume(v.ID()); part.Held == 0 || !a.exceeds(a.heldBytes) || !listed.Has(k.host.ID) {
+	if listed, _ := k.dir.Metadata().Volume(v.ID()); part.Named == 0 || !a.IsExceeded() || !listed.Has(k.host.ID) {
 		return "", false
 	}
 	d := v.SnapshotStore.Disk()

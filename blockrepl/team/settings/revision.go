@@ -11,7 +11,7 @@ import (
 )
 
 // Revision is the directory's entry that dates the last change of one project (rule C2). The list of projects cannot
-// do that, because its version means nothing in another cluster, and because a server of 0.5.0 may change the list.
+// do that, because its version means nothing in another cluster.
 // Invariant: exactly one of Project and Removed is set, and has the ID.
 type Revision struct {
 	ID string `json:"id"`

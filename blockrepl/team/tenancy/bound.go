@@ -8,10 +8,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/blockrepl/team/retained"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: project create and set, and the commands that make a project grow. Does: stores the bound for retained
@@ -68,7 +67,7 @@ func (s *Service) setBound(ctx context.Context, r *client.ProjectReport, q *clie
 	if len(entries) > 0 && !q.DryRun {
 		// The default needs no majority, because it displaces no other value.
 		if err := s.dir.Commit(context.WithoutCancel(ctx), q.NoMajority || q.RetainedBytes == nil && q.ArchivedBytes == nil, entries...); err != nil {
-			return fmt.Errorf("%w: project %s may lack its new bound (%v); see: blockrepl project show %[2]s", dirsync.ErrStored, r.Name, err)
+			return finding.Errorf("%w: project %s may lack its new bound (%v); see: %v", dirsync.ErrStored, r.Name, err, finding.Run("project show", r.Name))
 		}
 		s.dir.Tell(ctx, s.dir.View().Peers().Where(directory.Seen.Linked), entries...)
 	}
@@ -82,9 +81,4 @@ func (s *Service) checkBound(ctx context.Context, p directory.Project) error {
 		return nil
 	}
 	return s.Retained.CheckGrowth(p)
-}
-
-// Excess implements volume.Quotas.
-func (s *Service) Excess(v *volume.Volume, class reclaim.Class, more int64) reclaim.Excess {
-	return s.Retained.Excess(v, class, more)
 }

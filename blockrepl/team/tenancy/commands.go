@@ -13,14 +13,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/blockrepl/team/retained"
 	"github.com/blockrepl/blockrepl/blockrepl/team/settings"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: project create, set, remove, list and show, on any server. Does: derives the next list of projects, or
@@ -32,14 +30,11 @@ const namesListedMax = 5
 // plan derives a command's list of projects, and its report, from the metadata.
 type plan func(*directory.Metadata) ([]directory.Project, client.ProjectReport, error)
 
-// Create creates a project. If the same project has come from an archive, Create only sets its quota, because the scripts
-// for release 0.5.0 create each project after a restore, and at a standby site.
+// Create creates a project. If the same project has come from an archive, Create only sets its quota, so that a script
+// can create each project after a restore, and at a standby site.
 func (s *Service) Create(ctx context.Context, name string, q client.ProjectRequest) (client.ProjectReport, error) {
 	id := cmp.Or(q.ID, fmt.Sprintf("%0*x", client.ProjectIDDigits, s.host.Rand()))
 	r, err := s.change(ctx, q.NoMajority, q.DryRun, func(t *directory.Metadata) ([]directory.Project, client.ProjectReport, error) {
-		if old := s.OldServers(); len(old) > 0 {
-			return nil, client.ProjectReport{}, fmt.Errorf("%w: release 0.4.0 knows no projects, and still runs on %s; first upgrade or retire every such server", replica.ErrRefused, roster.Listed(old))
-		}
 		if p, found := t.Project(name); found && settings.HasAdoptedQuota(t, p) && describes(&q, p) {
 			return s.apply(t, p, &q)
 		}
@@ -61,6 +56,9 @@ func describes(q *client.ProjectRequest, p directory.Project) bool {
 
 // Set changes the patterns or the quota of a project.
 func (s *Service) Set(ctx context.Context, name string, q client.ProjectRequest) (client.ProjectReport, error) {
+	if err := s.checkLowerBound(ctx, name, &q); err != nil {
+		return client.ProjectReport{}, err
+	}
 	if patterns := access.Patterns(q.Patterns); len(patterns) > 0 && patterns.Check() == nil && !q.KeepShares {
 		unlock, err := s.LockLeaving(ctx, q.NoMajority, name, func(v *directory.Volume) bool { return !patterns.Owns(v.Name) })
 		if err != nil {
@@ -109,7 +107,7 @@ func (s *Service) Remove(ctx context.Context, name string, q client.RemoveProjec
 
 // NotFound returns the error for a project that does not exist.
 func NotFound(name string) error {
-	return fmt.Errorf("%w: there is no project %.80q; see `blockrepl project list`", relay.ErrNotFound, name)
+	return finding.Errorf("%w: there is no project %.80q; see `%v`", relay.ErrNotFound, name, finding.Run("project list"))
 }
 
 func (s *Service) change(ctx context.Context, noMajority, dryRun bool, derive plan) (r client.ProjectReport, err error) {
@@ -178,17 +176,6 @@ func namesOnlyIn(list, other []client.ProjectVolume) (names []string) {
 
 func describe(t *directory.Metadata, p directory.Project, volumes []client.ProjectVolume) client.Project {
 	return client.Project{Name: p.Name, ID: p.ID, Patterns: slices.Clone(p.Patterns), Quota: p.Quota, Use: quota.Total(volumes), Retained: t.BoundOf(p.ID).For(p)}
-}
-
-// OldServers returns the servers of the cluster that run release 0.4.0, or ran it when they were last seen.
-func (s *Service) OldServers() []record.ServerID {
-	return s.dir.View().Peers().Where(func(peer directory.Seen) bool {
-		if link := s.host.Links.To(peer.ID); link != nil {
-			return !link.Can(wire.CanKeepProjects)
-		}
-		known, _ := s.dir.Metadata().Server(peer.ID)
-		return known.Version > 0 && !wire.CanKeepProjects.In(known.Wire)
-	})
 }
 
 // Known returns the projects whose names pass a test, with their use as this server knows it. It asks nobody, and so

@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
@@ -18,21 +19,11 @@ import (
 // Comes from: a server's check of a new or undeleted volume. Does: keeps one project from using up the volumes that a
 // server or the cluster can have. Goes to: the choice of another server, or the command's refusal.
 
-// LimitedTeam is like directory.Metadata.TeamOf, for the shares of volumes and connections. It returns "" for a project
-// of 0.5.0 until an admin sets its bound, because that project may already need more than its share.
-func (s *Service) LimitedTeam(volume string) string {
-	t := s.dir.Metadata()
-	if p, found := t.ProjectOfName(volume); !found || t.BoundOf(p.ID).Version == 0 {
-		return ""
-	}
-	return t.TeamOf(volume)
-}
-
 // CheckTeam serves as lifecycle.Options.CheckTeam.
 func (s *Service) CheckTeam(ctx context.Context, e *datadir.Entry) error {
 	t := s.dir.Metadata()
 	p, _ := t.ProjectOfName(e.Name)
-	if s.LimitedTeam(e.Name) != "" && !quota.IsExempt(ctx, t, p) {
+	if t.TeamOf(e.Name) != "" && !quota.IsExempt(ctx, t, p) {
 		c := counts{server: s.host.ID, runningMax: s.host.CountMax()}
 		for _, v := range s.host.All() {
 			c.running = append(c.running, v.ID())
@@ -72,13 +63,13 @@ func (c *counts) check(t *directory.Metadata, p directory.Project, undeletes boo
 	}
 	if p.Quota.Volumes == 0 {
 		check(c.running, c.runningMax, fmt.Sprintf("volumes that server %s can have", c.server),
-			"remove a volume, or have an admin type: blockrepl project set "+p.Name+" --max-volumes N")
+			"remove a volume, or have an admin type: "+finding.Run("project set", p.Name, "--max-volumes", "N").Text)
 	}
 	if undeletes {
 		return err
 	}
 	check(c.removed, datadir.EntriesMax-datadir.VolumesMax, fmt.Sprintf("removed volumes that server %s can keep", c.server),
-		"delete some for good; `blockrepl volume list --all` lists them")
+		"delete some for good; `"+finding.Run("volume list", "--all").Text+"` lists them")
 	if 2*t.Len() >= directory.CreationsMax { // below that no project can have used up its share
 		var deleted []record.VolumeID
 		for _, v := range t.Volumes(directory.Gone) {

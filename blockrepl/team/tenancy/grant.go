@@ -3,7 +3,6 @@ package tenancy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -195,8 +195,8 @@ func explainChange(c *volume.QuotaChange, p directory.Project, err error) error 
 	if !lacking || c.Snapshot == "" {
 		return err
 	}
-	return fault.Because(client.CauseUnavailable, fmt.Errorf("%w: the quota of snapshots of project %s cannot be checked, because %s; %s; if they are gone for good, have an admin type: blockrepl project set %[2]s --max-snapshots off --no-majority",
-		replica.ErrRefused, p.Name, few.Reason(), few.Next()))
+	return fault.Because(client.CauseUnavailable, finding.Errorf("%w: the quota of snapshots of project %s cannot be checked, because %s; %s; if they are gone for good, have an admin type: %v",
+		replica.ErrRefused, p.Name, few.Reason(), few.Next(), finding.Run("project set", p.Name, "--max-snapshots", "off", "--no-majority")))
 }
 
 func (s *Service) awaitMastership(ctx context.Context, v *volume.Volume) error {

@@ -31,6 +31,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/team/quota"
 	"github.com/blockrepl/blockrepl/blockrepl/team/retained"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -138,12 +139,12 @@ func (*CeilingError) FaultKind() fault.Kind {
 // CheckCeilings returns a *CeilingError if a limit that is asked for is above the ceiling of project p. A limit may be
 // nil.
 func CheckCeilings(p directory.Project, iops, bandwidthBytes *int64) error {
-	const text = "project %s allows a volume at most %s, and not %s; choose less, or have an admin type: blockrepl project set %[1]s %[4]s"
+	const text = "project %s allows a volume at most %s, and not %s; choose less, or have an admin type: %v"
 	switch q := p.Quota; {
 	case iops != nil && q.IOPS > 0 && *iops > q.IOPS:
-		return &CeilingError{fmt.Sprintf(text, p.Name, units.Limits(q.IOPS, 0), units.Limits(*iops, 0), "--max-iops N")}
+		return &CeilingError{fmt.Sprintf(text, p.Name, units.Limits(q.IOPS, 0), units.Limits(*iops, 0), finding.Run("project set", p.Name, "--max-iops", "N"))}
 	case bandwidthBytes != nil && q.BandwidthBytes > 0 && *bandwidthBytes > q.BandwidthBytes:
-		return &CeilingError{fmt.Sprintf(text, p.Name, units.Limits(0, q.BandwidthBytes), units.Limits(0, *bandwidthBytes), "--max-bandwidth SIZE")}
+		return &CeilingError{fmt.Sprintf(text, p.Name, units.Limits(0, q.BandwidthBytes), units.Limits(0, *bandwidthBytes), finding.Run("project set", p.Name, "--max-bandwidth", "SIZE"))}
 	}
 	return nil
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -129,8 +131,8 @@ func (n *Renewal) choose(ctx context.Context, names []string) error {
 		return err
 	}
 	if len(st.Certificates) == 0 {
-		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("server %s reports no certificate: it uses no TLS, or its version cannot renew one", st.Server),
-			Next: "upgrade that server, or make certificates with `blockrepl cert create` and install them"}
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("server %s reports no certificate, because it uses no TLS", st.Server),
+			Next: "make certificates with `blockrepl cert create` and install them"}
 	}
 	n.cluster = st.Cluster
 	all, err := n.admin.LimitedDoors(ctx)
@@ -169,7 +171,7 @@ func (n *Renewal) each(ctx context.Context, step func(context.Context, *RenewOut
 			if err := step(ctx, o); err != nil {
 				f := n.o.Explain(err)
 				o.Reason = f.Err.Error()
-				o.Next = cmp.Or(f.Next, "see that server's log, then type: blockrepl cert renew "+o.Server)
+				o.Next = cmp.Or(f.Next, "see that server's log, then type: "+finding.Run("cert renew", o.Server).Text)
 			}
 			return nil
 		})
@@ -249,9 +251,9 @@ func (n *Renewal) oldClients(ctx context.Context) string {
 	defer cancel()
 	st, err := n.admin.ClusterStatus(ctx, "")
 	if err != nil {
-		return "restart the clients that still use the old CA; `blockrepl status` names them"
+		return "restart the clients that still use the old CA; `" + finding.Run("status").Text + "` names them"
 	}
-	for _, note := range client.CertificateNotes(st.Servers) {
+	for _, note := range wording.CertificateNotes(st.Servers) {
 		if note.OldClients {
 			return note.Reason + "; " + note.Next
 		}

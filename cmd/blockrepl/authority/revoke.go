@@ -82,7 +82,7 @@ func knownHolders(ctx context.Context, a *client.Client, issued map[string][]str
 	for i := range st.Servers {
 		holders[st.Servers[i].Server] = []string{client.HolderServer}
 	}
-	listed, _ := a.IssuedCertificates(ctx) // a server of 0.5.0 has no list, and a revocation needs none
+	listed, _ := a.IssuedCertificates(ctx) // a revocation needs no list
 	for _, c := range listed.Certificates {
 		roles := holders[c.Name]
 		if !c.Archived && (&cert.Listed{State: c.State}).IsOfWorkingHolder() {
@@ -122,7 +122,7 @@ func roleToRevoke(ctx context.Context, a *client.Client, name string, known []st
 	others := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(known))), func(role string) bool { return role == client.HolderServer })
 	if !isServer && len(others) > 0 {
 		// The cluster would take "" for a retired server or a stopped door of that name, which the status does not show.
-		plan, err := a.Revoke(ctx, client.RevokeRequest{Name: name, Force: true, DryRun: true})
+		plan, err := a.Revoke(ctx, client.RevokeRequest{Name: name, NoMajority: true, IgnoreClocks: true, DryRun: true})
 		if err != nil {
 			return "", err
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/urfave/cli/v2"
@@ -65,7 +66,7 @@ func noAnswer(e *client.NoAnswerError) *term.Failure {
 	case errors.Is(e.Err, os.ErrPermission):
 		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: "run as root or as the server's user"}
 	}
-	if next := config.SetupHint(); next != "" && e.Addr == client.DefaultAddr {
+	if next := config.SetupHint(); next != "" && e.Next == "" && e.Addr == client.DefaultAddr {
 		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: next + "; name a server elsewhere with --host or --admin"}
 	}
 	return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: cmp.Or(e.Next, "is `blockrepl serve` running there? name another with --admin")}
@@ -154,11 +155,15 @@ func noVolume(subject, volume string, names []string) error {
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s has no volume %q%s", subject, volume, term.DidYouMean(volume, names)), Next: next}
 }
 
-// target is the server that a command contacts: locally at Admin, or with a certificate at Host.
+// target is the server that a command contacts: locally at Admin, or with a certificate at Host. Either may list several
+// servers.
 type target struct {
 	Admin        client.Addr `toml:"admin"`
 	Host         string      `toml:"host"`
 	Certificates string      `toml:"certificates"`
+
+	unnamed   bool // nothing names a server, so Admin is the default address
+	onlyFirst bool // no other server may stand in for the first
 }
 
 // newAdmin returns a client for the command's target server.
@@ -167,6 +172,7 @@ func newAdmin(c *cli.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	w.onlyFirst = needsFirstServer(c)
 	a, err := w.client(invocationOf(c).Transport)
 	if err != nil {
 		return nil, err
@@ -181,7 +187,7 @@ func newAdmin(c *cli.Context) (*client.Client, error) {
 
 // targetOf resolves the target from flags, then the environment, then the configuration file.
 func targetOf(c *cli.Context) (w target, err error) {
-	w = target{client.Addr(c.String("admin")), c.String("host"), c.String("certificates")}
+	w = target{Admin: client.Addr(c.String("admin")), Host: c.String("host"), Certificates: c.String("certificates")}
 	typed := func(option, value string) bool {
 		return value != "" && value != os.Getenv(config.EnvPrefix+strings.ToUpper(option))
 	}
@@ -199,6 +205,7 @@ func targetOf(c *cli.Context) (w target, err error) {
 	hostNamed := w.Host != ""
 	w, err = w.completedFrom(c.String("config"))
 	if err == nil && !hostNamed {
+		w.unnamed = w.Admin == "" && w.Host == ""
 		w.Admin = cmp.Or(w.Admin, client.DefaultAddr)
 	}
 	return w, err
@@ -226,13 +233,32 @@ func (w *target) client(transport func(client.Addr) http.RoundTripper) (*client.
 		addr := cmp.Or(w.Admin, client.Addr(w.Host), client.DefaultAddr)
 		return client.NewWithTransport(addr, transport(addr)), nil
 	}
+	var all []*client.Client
+	for _, server := range splitServers(cmp.Or(w.Host, string(w.Admin))) {
+		a, err := w.clientOf(server)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, a)
+	}
+	if w.unnamed && config.SetupHint() != "" {
+		all = append(all, otherDevServers()...)
+	}
+	if w.onlyFirst {
+		return all[0], nil
+	}
+	return client.FirstOf(all[0], all[1:]...), nil
+}
+
+// clientOf returns a client for one of the target's servers.
+func (w *target) clientOf(server string) (*client.Client, error) {
 	if w.Host == "" {
-		if err := w.Admin.Check(); err != nil {
+		if err := client.Addr(server).Check(); err != nil {
 			return nil, term.Usagef("--admin: %w", err)
 		}
-		return client.New(w.Admin), nil
+		return client.New(client.Addr(server)), nil
 	}
-	addr, err := config.RemoteAddr(w.Host)
+	addr, err := config.RemoteAddr(server)
 	if err != nil {
 		return nil, term.Usagef("--host: %w", err)
 	}
@@ -242,7 +268,8 @@ func (w *target) client(transport func(client.Addr) http.RoundTripper) (*client.
 	}
 	a, err := client.NewRemote(addr, dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, term.Usagef("--host: there is no certificate in %s: make one with `blockrepl cert create --for-admin NAME` where the CA is, and name its directory with --certificates", dir)
+		return nil, term.Usagef("--host: there is no certificate in %s: make one with `%v` where the CA is, and name its directory with --certificates",
+			dir, finding.Run("cert create", "--for-admin", "NAME"))
 	} else if err != nil {
 		return nil, term.Usagef("--host: %w", err)
 	}

@@ -33,7 +33,7 @@ func adviceInSource(t *testing.T) (built, quoted map[string][]client.AdviceStep)
 			}
 		case *ast.BasicLit:
 			if text := sampleText(n); advises.MatchString(text) {
-				quoted[files.Position(n.Pos()).String()] = finding.Quote(text).Steps
+				quoted[files.Position(n.Pos()).String()] = stepsInProse(text)
 			}
 		}
 		return true
@@ -87,4 +87,23 @@ func sampleText(e ast.Expr) string {
 		}
 	}
 	return "x"
+}
+
+// shellWord matches a word of a command within a sentence. Punctuation ends it, unless it is quoted or within a list.
+const shellWord = `(?:'[^']*'|\\'|,\w|[^\s;,()'` + "`" + `])+`
+
+var commandInProse = regexp.MustCompile(`blockrepl ((?:[a-z]+)(?: ` + shellWord + `)*)`)
+
+// stepsInProse returns the commands that a text spells out.
+func stepsInProse(text string) (steps []client.AdviceStep) {
+	for _, m := range commandInProse.FindAllStringSubmatch(text, -1) {
+		words := strings.Fields(m[1])
+		if words[0] == "on" || words[0] == "there" { // as in "upgrade blockrepl on server a"
+			continue
+		}
+		_, path := descend(tree(), words)
+		n := max(1, len(path))
+		steps = append(steps, client.AdviceStep{Operation: strings.Join(words[:n], " "), Arguments: words[n:]})
+	}
+	return steps
 }

@@ -8,12 +8,10 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/urfave/cli/v2"
 )
 
 // checkAdvisedNames wants a step to name a command and flags that exist, in today's spelling.
@@ -34,10 +32,13 @@ func checkAdvisedNames(t *testing.T, where string, step client.AdviceStep) {
 }
 
 // checkAdvisedLine also has the command parse its flags and count its arguments. Two conflicting targets stop it right
-// after that, before it contacts anything.
+// after that, before it contacts anything. A command that has no target cannot be stopped so, and is not run.
 func checkAdvisedLine(t *testing.T, where string, step client.AdviceStep) {
 	t.Helper()
 	checkAdvisedNames(t, where, step)
+	if c, _ := descend(tree(), strings.Fields(step.Operation)); c == nil || !hasFlag(c.Flags, "admin") {
+		return
+	}
 	line := slices.Concat(strings.Fields(step.Operation), step.Arguments, []string{"--admin", "unix:/nonexistent", "--host", "127.0.0.1:1"})
 	if _, _, errs := runHere(t, line...); !strings.Contains(errs, "--admin and --host: name one server") {
 		t.Errorf("%s: %v is not accepted: %s", where, step, errs)
@@ -96,20 +97,4 @@ func TestAdviceForLostServersParsesAndNamesItsFact(t *testing.T) {
 			}
 		}
 	}
-}
-
-// finding.Quote must know where the name of each command ends.
-func TestQuotedAdviceFindsEveryOperation(t *testing.T) {
-	var check func(path string, c *cli.Command)
-	check = func(path string, c *cli.Command) {
-		for _, sub := range c.Subcommands {
-			if !sub.Hidden {
-				check(strings.TrimSpace(path+" "+sub.Name), sub)
-			}
-		}
-		if steps := finding.Quote("type: blockrepl " + path + " db").Steps; len(c.Subcommands) == 0 && steps[0].Operation != path {
-			t.Errorf("%s is read as %q", path, steps[0].Operation)
-		}
-	}
-	check("", &cli.Command{Subcommands: tree()})
 }

@@ -85,7 +85,7 @@ func Run(ctx context.Context, args []string, env Env) int {
 		app.Reader = strings.NewReader("")
 	}
 	args, completing := cutLast(args, completionFlag)
-	in := &invocation{env, translate(app.Commands, args)}
+	in := &invocation{env, parseLine(app.Commands, args)}
 	ctx = context.WithValue(ctx, invocationKey{}, in)
 	switch {
 	case completing:
@@ -132,7 +132,7 @@ On hosts of your own:
 		SliceFlagSeparator: ";",
 		ExitErrHandler:     func(*cli.Context, error) {}, // Run reports the error
 		OnUsageError:       usageError,
-		Commands:           withAliases(tree()),
+		Commands:           tree(),
 		Action: func(c *cli.Context) error {
 			if word := c.Args().First(); word != "" {
 				return term.Usagef("unknown command %q%s; `blockrepl --help` lists them", word, guess(c.App.Commands, nil, word))

@@ -46,8 +46,9 @@ device in use stays attached, but nobody reconnects it until you run the same co
 
 Each connection carries a newer token, taken from the clock, so that a write stuck in an old
 server can never overwrite a newer one. If a client of this name has written with a token from a
-clock that was ahead, a new start continues above that token. If two running commands use the
-same client name, the command that was started first ends with status 3.
+clock that was ahead, a new start continues above that token. If two hosts use the same client
+name, the command that was started first ends with status 3. A second device for the same volume
+and client name on this host is refused.
 
 --takeover takes the volume from its holder before the device appears. A device that has lost
 its volume to another client never writes again, not even after that client has left or this

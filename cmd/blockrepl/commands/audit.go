@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/urfave/cli/v2"
 )
 
@@ -34,7 +35,7 @@ out, or if its server crashed meanwhile. Text after "for" is a plugin's own clai
 asked it.
 
 --since and --until take a time that has passed, such as 90m or 24h, or a date and time of this
-host: "2026-01-31", "2026-01-31 15:04", 15:04.
+host: "2026-01-31", "2026-01-31 15:04", 15:04. A date in --until includes that day.
 
 --json prints one object a line. --watch --json is for a log collector: it prints the whole
 trail, and then each command when it ends. Each line has a "cursor". Start again with --after
@@ -204,7 +205,7 @@ func (r *auditReader) warn(missing []string) {
 func (r *auditReader) print(list []client.AuditEntry) error {
 	plain.Clean(&list)
 	for i := range list {
-		r.serverWidth = max(r.serverWidth, len(list[i].Where()))
+		r.serverWidth = max(r.serverWidth, len(wording.AuditPlace(list[i])))
 		r.actorWidth = min(max(r.actorWidth, len(senderText(list[i].Actor))), actorWidthMax)
 	}
 	for i := range list {
@@ -212,8 +213,8 @@ func (r *auditReader) print(list []client.AuditEntry) error {
 		if e := &list[i]; r.c.Bool("json") {
 			err = term.PrintJSONLine(r.c.App.Writer, e)
 		} else {
-			_, err = fmt.Fprintf(r.c.App.Writer, "%s  %-*s  %-*s  %s: %s\n", client.FormatTime(e.Time), r.serverWidth, e.Where(),
-				r.actorWidth, senderText(e.Actor), e.Summary(), outcomeText(e))
+			_, err = fmt.Fprintf(r.c.App.Writer, "%s  %-*s  %-*s  %s: %s\n", client.FormatTime(e.Time), r.serverWidth, wording.AuditPlace(*e),
+				r.actorWidth, senderText(e.Actor), wording.AuditSummary(*e), outcomeText(e))
 		}
 		if err != nil {
 			return err

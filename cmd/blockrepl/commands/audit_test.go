@@ -95,7 +95,7 @@ func TestAuditSaysWhoDidWhat(t *testing.T) {
 		}
 		o.do("audit", 0, `admin eve, for "docker\\x1b[2J" from 10.0.0.9:1  volume resize shop-db size_bytes=2097152: done`)
 		o.do("audit --last 501", term.ExitUsage, "1 to 500")
-		for _, text := range []string{"is its master (by root (uid 0))", "2 MiB now (by admin eve)", "blog-db now (by root (uid 0))", "was removed (by root (uid 0))"} {
+		for _, text := range []string{"is its master (by root (uid 0))", `2 MiB now (by admin eve, for "docker\\x1b[2J")`, "blog-db now (by root (uid 0))", "was removed (by root (uid 0))"} {
 			o.do("events", 0, text)
 		}
 		o.Kill(2)
@@ -190,7 +190,7 @@ func (w *firstWrite) Write(p []byte) (int, error) {
 }
 
 func TestRevocationEndsAWatchAndIsRecorded(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--admin", "eve")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-admin", "eve")
 	peers, socket := commandServerWithSocket(t, pki, "lab")
 	local := func(line ...string) string {
 		code, out, errs := runHere(t, append(line, "--admin", "unix:"+socket)...)
@@ -215,7 +215,7 @@ func TestRevocationEndsAWatchAndIsRecorded(t *testing.T) {
 }
 
 func TestStatusNamesATrailThatCannotBeWritten(t *testing.T) {
-	_, socket := commandServerWithSocket(t, makePKI(t, "lab", "--server", "a=h"), "lab")
+	_, socket := commandServerWithSocket(t, makePKI(t, "lab", "--for-server", "a=h"), "lab")
 	if err := os.WriteFile(filepath.Join(filepath.Dir(socket), "data", "audit"), nil, 0o600); err != nil { // in the place of the directory
 		t.Fatal(err)
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
 )
@@ -45,7 +47,8 @@ With --json, "incomplete" has the reason, and "wrong_blocks" is set if blocks ma
 
 A volume is superseded once its standby was activated elsewhere. If you activate a superseded
 volume with --accept-loss, it keeps its own content and accepts writes again. The volume that was
-activated elsewhere is then superseded instead.
+activated elsewhere is then superseded instead. You also need --accept-loss if the source has
+another branch in the archive than the standby's.
 
 EXAMPLES:
    blockrepl backup activate --all --dry-run
@@ -55,7 +58,7 @@ EXAMPLES:
 		Flags: withTimeout(adminFlags(dryRunFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "activate every standby"},
 			&cli.BoolFlag{Name: "ignore-archive", Usage: "activate what the standby has now, without the rest of the archive"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "keep a superseded volume's own content, and give up what its successor has written"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "keep the volume's own content, and give up what its successor or another branch has written"},
 		), 24*time.Hour),
 		Action: adminAction(anyArguments, backupActivate),
 	}
@@ -139,7 +142,7 @@ func printActivation(c *cli.Context, w io.Writer, r *client.ActivateReport) {
 		case v.Failure != "":
 			fmt.Fprintf(w, "%s is not active: %s\n", v.Volume, v.Failure)
 		case v.Skipped != "":
-			fmt.Fprintf(w, "%s stays a standby, because %s; if you need it: blockrepl backup activate %[1]s\n", v.Volume, v.Skipped)
+			fmt.Fprintf(w, "%s stays a standby, because %s; if you need it: %v\n", v.Volume, v.Skipped, finding.Run("backup activate", v.Volume))
 		case v.Already:
 			fmt.Fprintf(w, "%s is active already; it began with %s\n", v.Volume, moment)
 		case c.Bool("dry-run") && v.SourceUUID != v.UUID && v.Incomplete == "":
@@ -148,7 +151,7 @@ func printActivation(c *cli.Context, w io.Writer, r *client.ActivateReport) {
 			fmt.Fprintf(w, "%s %s with %s\n", would(c, "activated", "would activate"), v.Volume, moment)
 		}
 		if v.Incomplete != "" && v.Failure == "" {
-			fmt.Fprintf(w, "  %s\n", v.Warning())
+			fmt.Fprintf(w, "  %s\n", wording.ActivationWarning(v))
 		}
 		if v.Share != nil && v.Failure == "" {
 			fmt.Fprintf(w, "  %s\n", sharetext.Dormant(v.Share).Text)

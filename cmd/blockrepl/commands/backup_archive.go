@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -36,7 +37,8 @@ also sends every kind of request that backups need, with an object of 32 MiB. If
 fails, or if the servers' keys differ, nothing changes. Doors need no files.
 
 Before it changes the address, the key or the lock, or deletes backups sooner, the command says
-what that does to existing backups, and asks. Without a terminal it then needs --yes.
+what that does to existing backups, and asks. Without a terminal it then needs --yes, and
+also --accept-loss if the change deletes backups.
 
 KEYS:
 ` + archiveKeysHelp() + `
@@ -45,7 +47,7 @@ EXAMPLES:
    blockrepl backup archive set file:///mnt/backup/lab key=/etc/blockrepl/archive.key --dry-run
    blockrepl backup archive set keep=720h
 ` + volumeExits,
-		Flags:  withTimeout(adminFlags(yesFlag(), dryRunFlag(), noMajorityFlag()), 15*time.Minute),
+		Flags:  withTimeout(adminFlags(yesFlag(), acceptLossFlag("backups"), dryRunFlag(), noMajorityFlag()), 15*time.Minute),
 		Action: adminAction(anyArguments, backupArchiveSet),
 	}
 }
@@ -83,12 +85,12 @@ func backupArchiveSet(c *cli.Context, a *client.Client) error {
 	}
 	// Check the values here too, so that a secret that was typed by mistake never leaves this host.
 	settings, err := uploader.ParseSettings(values)
-	if err != nil {
+	if err = cmp.Or(err, uploader.CheckTimes(values)); err != nil {
 		return term.Usagef("%w", err)
 	}
 	for key, spelled := range settings.Values() {
 		if values[key] != "" {
-			values[key] = spelled // a server of 0.5.0 reads 720h, but not 30d
+			values[key] = spelled // the setting is stored in its standard spelling
 		}
 	}
 	return changeArchive(c, a, client.SetArchiveRequest{Values: values}, "change")
@@ -117,7 +119,8 @@ EXAMPLES:
 // type word.
 func changeArchive(c *cli.Context, a *client.Client, q client.SetArchiveRequest, word string) error {
 	q.NoMajority = c.Bool("no-majority")
-	q.DryRun = true
+	q.DryRun, q.AcceptConsequences = true, true
+	q.AcceptLoss = c.Bool("accept-loss") || asks(c) // the question names every loss
 	if !c.Bool("dry-run") && !c.Bool("yes") {
 		plan, err := askOnce(c, a.SetArchive, q)
 		if err != nil {
@@ -212,7 +215,7 @@ func printArchiveSetting(w io.Writer, s *client.ArchiveSetting) {
 	case s.Incomplete != "":
 		fmt.Fprintln(w, "this server knows of no archive setting")
 	default:
-		fmt.Fprintln(w, "the cluster has no archive setting; to make one: blockrepl backup archive set URL")
+		fmt.Fprintln(w, "the cluster has no archive setting; to make one: "+finding.Run("backup archive set", "URL").Text)
 	}
 	t := term.NewTable(w)
 	t.Row("SERVER", "USES", "ARCHIVE")
@@ -238,8 +241,6 @@ func archiveSourceText(u *client.ArchiveUse) string {
 	switch {
 	case u.Source == client.ArchiveFromFile:
 		return "the table in its file"
-	case u.Source == client.ArchiveOfOldServer:
-		return "only its file (0.4.0)"
 	case u.Source == client.ArchiveUnknown:
 		return "unknown"
 	case u.Archive != "":

@@ -128,7 +128,8 @@ func TestArchiveSettingAsksBeforeItAffectsBackups(t *testing.T) {
 	inSettingLab(t, func(l *settingLab) {
 		l.do("backup archive set file:///one key=/k1 --yes", 0, "")
 		l.do("backup wait vol0", 0, "")
-		l.do("backup archive set keep=720h", term.ExitUsage, "older than 720h are deleted")
+		l.do("backup archive set keep=720h --yes", term.ExitRefused, "older than 720h, except")
+		l.do("backup archive set keep=720h --accept-loss", term.ExitUsage, "older than 720h, except")
 		out := l.do("backup archive set file:///two key=/k2", term.ExitUsage, "add --yes")
 		if !strings.Contains(out, "the backups in file:///one stay there") || !strings.Contains(out, "only with the former key") {
 			l.T.Errorf("the consequences are missing:\n%s", out)
@@ -147,7 +148,7 @@ func TestArchiveSettingAsksBeforeItAffectsBackups(t *testing.T) {
 		l.wantArchive("", 0, 1, 2)
 		l.do("backup archive clear", 0, "has no archive setting")
 		// The same values work again after a clear, and the backups of the first archive would now expire.
-		l.do("backup archive set file:///one key=/k1 keep=720h --yes", 0, "older than 720h are deleted")
+		l.do("backup archive set file:///one key=/k1 keep=720h --yes --accept-loss", 0, "older than 720h, except")
 		l.PutDay("vol0", "tuesday", "tuesday")
 		l.do("backup wait vol0", 0, "")
 	})
@@ -186,9 +187,7 @@ func TestStatusNamesServersThatDoNotUseTheArchiveSetting(t *testing.T) {
 		l.Servers[1].ArchiveSetting().UseTable(nil)
 		l.wantArchive("file:///one", 1)
 
-		for i := range l.Servers {
-			l.Kill(i)
-		}
+		l.KillAll()
 		l.Start(0)
 		l.wantArchive("file:///one", 0)
 		l.do("backup archive show", term.ExitUnhealthy, "file:///one")
@@ -217,17 +216,6 @@ func TestStatusNamesALaterServerThatHasNotMountedTheArchive(t *testing.T) {
 	})
 }
 
-func TestArchiveSettingNeedsAMajorityThatCanStoreIt(t *testing.T) {
-	inSettingLab(t, func(l *settingLab) {
-		l.Hide(1, "setting/use")
-		l.Hide(2, "setting/use")
-		l.do("backup archive set file:///one", term.ExitRefused, "upgrade b, c first")
-		l.Servers[1].Intercept(nil)
-		l.do("backup archive set file:///one --yes", 0, "on c, release 0.4.0 ignores the setting")
-		l.do("backup archive show", term.ExitUnhealthy, "only its file (0.4.0)")
-	})
-}
-
 func TestJoiningServerNeedsTheFilesOfTheSettingAndInheritsNoTable(t *testing.T) {
 	cfg := config.Default()
 	cfg.Archive.URL = "file:///table"
@@ -246,7 +234,7 @@ func TestJoiningServerNeedsTheFilesOfTheSettingAndInheritsNoTable(t *testing.T) 
 }
 
 func TestReloadCheckAndBugReportKnowTheArchiveSetting(t *testing.T) {
-	s := startReloadable(t, makePKI(t, "lab", "--server", "a=h"), "")
+	s := startReloadable(t, makePKI(t, "lab", "--for-server", "a=h"), "")
 	dir := t.TempDir()
 	key := filepath.Join(s.dir, "archive.key")
 	digits := strings.Repeat("a1", archive.KeyBytes)

@@ -33,9 +33,10 @@ func TestBackupListAndStatusCoverTheCluster(t *testing.T) {
 
 		o.do("volume set db backup=no", 0, "backup no")
 		o.settle()
-		o.do("backup remove db --dry-run", 0, "with 1 named snapshot")
+		o.do("backup remove db --yes", term.ExitRefused, "would delete the archived snapshots of db")
+		o.do("backup remove db --dry-run --accept-loss", 0, "with 1 named snapshot")
 		o.do("volume set db backup=yes", 0, "")
-		o.do("volume remove db --yes --disconnect", 0, "")
+		o.do("volume remove db --yes --accept-loss --disconnect", 0, "")
 		o.do("volume create db 1MiB --servers b,c", 0, "")
 		o.do("backup wait db", 0, "")
 		o.settle()
@@ -59,15 +60,16 @@ func TestBackupRemoveSparesTheVolumeOfAnotherCluster(t *testing.T) {
 		}))
 		o.do("backup remove theirs --yes", term.ExitRefused, "still exists in another cluster")
 		time.Sleep(9 * time.Minute) // virtual time
-		o.Must(nil, a.PutVolumeHeartbeat(ctx, archive.VolumeHeartbeat{Time: time.Now().Add(-8 * time.Minute)}, time.Time{}))
+		o.Must(nil, archive.NewHeartbeatWriter(a.Store, nil, record.Incarnation{7}).Put(ctx, time.Now().Add(-8*time.Minute), []archive.HeartbeatEntry{{Volume: a.Volume}}))
 		time.Sleep(time.Minute) // virtual time
 		o.do("backup remove theirs --yes", term.ExitRefused, "still exists in another cluster")
-		time.Sleep(time.Minute) // virtual time
-		o.do("backup remove theirs --dry-run", 0, "would delete")
+		time.Sleep(time.Minute)                                                                                // virtual time
+		o.do("backup remove theirs --yes", term.ExitRefused, "cannot know whether volume theirs still exists") // the store may refuse its heartbeats
+		o.do("backup remove theirs --dry-run --accept-loss", 0, "would delete")
 
 		o.Must(nil, a.Store.Put(ctx, "descriptions/"+a.Volume.String(), []byte("{"), false))
 		o.do("backup list", 0, "object is damaged")
-		o.do("backup remove "+a.Volume.String()+" --yes", 0, "deleted")
+		o.do("backup remove "+a.Volume.String()+" --yes --accept-loss", 0, "deleted")
 		if out := o.do("backup list", 0, "vol0"); strings.Contains(out, "!") {
 			o.T.Errorf("damage is left:\n%s", out)
 		}
@@ -75,7 +77,7 @@ func TestBackupRemoveSparesTheVolumeOfAnotherCluster(t *testing.T) {
 }
 
 func TestReloadSetsUpAnArchiveAndRefusesAWrongKey(t *testing.T) {
-	s, dir := startReloadable(t, makePKI(t, "lab", "--server", "a=h"), ""), t.TempDir()
+	s, dir := startReloadable(t, makePKI(t, "lab", "--for-server", "a=h"), ""), t.TempDir()
 	key := filepath.Join(s.dir, "archive.key")
 	s.configure("", fmt.Sprintf("[archive]\nurl = %q\nkey = %q\nevery = \"1s\"\n", "file://"+dir, key))
 	for _, digit := range []string{"1", "2"} {

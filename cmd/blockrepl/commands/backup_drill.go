@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -82,23 +82,16 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 }
 
 func drillRequest(c *cli.Context) client.DrillRequest {
-	force := forced(c, "ignore-space", "no-majority")
 	asOf, _ := asOfTime(c) // archiveDrill has checked the flag
-	return client.DrillRequest{AsOf: asOf, Force: force, IgnoreSpace: only(c, "ignore-space", force), NoMajority: only(c, "no-majority", force)}
+	return client.DrillRequest{AsOf: asOf, IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority")}
 }
 
 // planDrill is the dry run of `backup drill`.
 func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) error {
-	plan := func(ctx context.Context, volume string, q client.DrillRequest) (client.DrillReport, error) {
-		q.DryRun = true
-		r, err := master.Drill(ctx, volume, q)
-		if errors.Is(err, errors.ErrUnsupported) {
-			return restorejob.PlanDrill(ctx, master.ByID(""), v, q)
-		}
-		return r, err
-	}
+	q := drillRequest(c)
+	q.DryRun = true
 	var r client.DrillReport
-	return command(c, plan, v.Name, drillRequest(c), &r, func(w io.Writer) {
+	return command(c, master.Drill, v.Name, q, &r, func(w io.Writer) {
 		fmt.Fprintf(w, "%s would be restored into a scratch volume of %s on %s, and compared; its backup reaches record number %d, %s\n",
 			r.Volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "), r.Number, client.FormatTime(r.Time))
 	})
@@ -121,7 +114,7 @@ func drillExit(r *client.DrillReport) error {
 	switch {
 	case !r.Passed:
 		return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("backup drill: %s failed: %s", r.Volume, r.Failure),
-			Next: fmt.Sprintf("check the archive with `blockrepl backup verify %s --read-data`, and the copies with `blockrepl volume scrub %[1]s`", r.Volume)}
+			Next: fmt.Sprintf("check the archive with `%v`, and the copies with `%v`", finding.Run("backup verify", r.Volume, "--read-data"), finding.Run("volume scrub", r.Volume))}
 	case r.CleanupError != "":
 		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup drill: %s", r.CleanupError), Next: "run the drill again, which cleans up first"})
 	}

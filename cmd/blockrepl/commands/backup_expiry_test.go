@@ -134,7 +134,7 @@ func TestCloneGetsItsOwnBackupWhenItsOriginsCannotServe(t *testing.T) {
 			o.overwrite()
 		},
 		"lost":        func(o operator) { o.bucket.Lose("records/", func(all []string) []string { return all }) },
-		"copy_clones": func(o operator) { o.archiveWith(uploader.Options{CopyClones: new(true)}) },
+		"copy_clones": func(o operator) { o.archiveWith(uploader.Options{CopyClones: true}) },
 		"different": func(o operator) {
 			a := &archive.Archive{Store: o.bucket.At(0), Volume: o.Servers[0].Volume("twin").UUID()}
 			o.Must(a.Describe(o.T.Context(), func(d *archive.Description) *archive.Description {
@@ -150,7 +150,7 @@ func TestCloneGetsItsOwnBackupWhenItsOriginsCannotServe(t *testing.T) {
 				upset(o)
 				time.Sleep(6 * time.Minute) // virtual time, for the next check
 				o.do("volume remove db --yes --disconnect", 0, "")
-				o.do("backup remove db --yes", 0, "deleted")
+				o.do("backup remove db --yes --accept-loss", 0, "deleted")
 				o.wantMonday("again", "--source "+id)
 			})
 		})

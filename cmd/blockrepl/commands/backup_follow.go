@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -118,6 +119,6 @@ func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {
 	restorewatch.PrintSettings(w, w, r.Settings, c.Bool("dry-run"))
 	warn(w, r.Warnings...)
 	if !c.Bool("dry-run") {
-		fmt.Fprintln(w, "the servers copy in the background; to see how far they are: blockrepl status")
+		fmt.Fprintln(w, "the servers copy in the background; to see how far they are: "+finding.Run("status").Text)
 	}
 }

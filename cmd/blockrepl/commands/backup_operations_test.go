@@ -3,7 +3,6 @@ package commands
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -19,12 +18,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
-// commandLog notes the commands that reach a server. If noRoute is set, it answers as release 0.5.0 does.
+// commandLog notes the commands that reach a server.
 type commandLog struct {
 	operator
-	noRoute *client.CommandError
 	verbs   []string
-	paths   string
 	answers bytes.Buffer
 }
 
@@ -32,64 +29,36 @@ func (l *commandLog) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method == http.MethodGet {
 		return l.operator.RoundTrip(r)
 	}
-	verb := path.Base(r.URL.Path)
-	l.verbs = append(l.verbs, verb)
-	l.paths += r.URL.Path + "\n"
-	body, _ := io.ReadAll(r.Body) // it is in memory
-	r.Body = io.NopCloser(bytes.NewReader(body))
-	var refused *client.CommandError
-	if verb == "restore-backup" {
-		refused = l.noRoute
+	l.verbs = append(l.verbs, path.Base(r.URL.Path))
+	answer, err := l.operator.RoundTrip(r)
+	if err == nil {
+		answer.Body = struct {
+			io.Reader
+			io.Closer
+		}{io.TeeReader(answer.Body, &l.answers), answer.Body}
 	}
-	for _, field := range map[string][]string{"drill": {`"dry_run"`}, "from-archive": {`"check_space"`, `"ignore_space"`}}[verb] {
-		if l.noRoute != nil && bytes.Contains(body, []byte(field)) {
-			refused = &client.CommandError{Code: client.CodeBadRequest, Text: "json: unknown field " + field}
-		}
-	}
-	if refused == nil {
-		answer, err := l.operator.RoundTrip(r)
-		if err == nil {
-			answer.Body = struct {
-				io.Reader
-				io.Closer
-			}{io.TeeReader(answer.Body, &l.answers), answer.Body}
-		}
-		return answer, err
-	}
-	rec := httptest.NewRecorder()
-	rec.WriteHeader(http.StatusBadRequest)
-	err := json.NewEncoder(rec).Encode(refused)
-	return rec.Result(), err
+	return answer, err
 }
 
-func TestRestoreAndDrillAreOneRequestUnlessTheServerIsOld(t *testing.T) {
+func TestRestoreAndDrillAreOneRequest(t *testing.T) {
 	afterLoss(t, func(o operator, _ *dataReads, content string) {
-		for name, noRoute := range map[string]*client.CommandError{
-			"new":  nil,
-			"old":  {Text: "404 page not found"},
-			"team": {Text: "lacks the right", Code: client.CodeRefused, LacksRight: "manage-servers"},
-		} {
-			log := &commandLog{operator: o, noRoute: noRoute}
-			run := func(line string) string {
-				var out bytes.Buffer
-				env := Env{Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return log }}
-				if code := Run(o.T.Context(), strings.Fields(line), env); code != 0 {
-					o.T.Fatalf("%s: exit %d:\n%s", line, code, &out)
-				}
-				return out.String()
+		const name = "new"
+		log := &commandLog{operator: o}
+		run := func(line string) string {
+			var out bytes.Buffer
+			env := Env{Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return log }}
+			if code := Run(o.T.Context(), strings.Fields(line), env); code != 0 {
+				o.T.Fatalf("%s: exit %d:\n%s", line, code, &out)
 			}
-			wantAll(o.T, run("backup restore "+name+" --ignore-space --source db"), name+" holds what it held")
-			if noRoute == nil { // the command shows this remark only on a terminal
-				wantAll(o.T, log.answers.String(), name+".partial was created with")
-			} else {
-				wantAll(o.T, log.paths, name+".partial/create")
-			}
-			o.want(name, 0, content)
-			o.do("backup wait "+name+" --timeout 5m", 0, "can be restored")
-			wantAll(o.T, run("backup drill "+name+" --dry-run"), "would be restored into a scratch volume")
-			if slices.Equal(log.verbs, []string{"restore-backup", "drill"}) != (noRoute == nil) {
-				o.T.Errorf("%s: the commands have sent %q", name, log.verbs)
-			}
+			return out.String()
+		}
+		wantAll(o.T, run("backup restore "+name+" --ignore-space --source db"), name+" holds what it held")
+		wantAll(o.T, log.answers.String(), name+".partial was created with") // the command shows this remark only on a terminal
+		o.want(name, 0, content)
+		o.do("backup wait "+name+" --timeout 5m", 0, "can be restored")
+		wantAll(o.T, run("backup drill "+name+" --dry-run"), "would be restored into a scratch volume")
+		if !slices.Equal(log.verbs, []string{"restore-backup", "drills"}) {
+			o.T.Errorf("the commands have sent %q", log.verbs)
 		}
 	})
 }

@@ -12,8 +12,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
+	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
@@ -58,7 +60,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "keep-removed", Value: "0s", Usage: "delete all backups of a volume `TIME` after its removal"},
 			&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "wait", Value: 4 * time.Minute, Usage: "wait up to `TIME` for volumes that a server has locked"}},
 			&cli.BoolFlag{Name: "remove", Usage: "delete all backups of the removed VOLUME"},
-			yesFlag(), dryRunFlag(), jsonFlag(),
+			yesFlag(), acceptLossFlag("named snapshots, or a silent cluster's backups, with --remove"), dryRunFlag(), jsonFlag(),
 		},
 		Action: localAction(anyArguments, backupPrune),
 	}
@@ -99,6 +101,11 @@ func (r *pruneReport) add(p retention.Pruned) {
 
 // newPruner checks the flags of `backup prune`, and opens the archive.
 func newPruner(c *cli.Context) (p *retention.Pruner, err error) {
+	for _, flag := range []string{"keep", "keep-removed"} {
+		if err := parse.CheckKept(c.String(flag)); err != nil {
+			return nil, term.Usagef("backup prune: --%s %q: %w", flag, c.String(flag), err)
+		}
+	}
 	age, isDuration := retentionFlag(c, "keep")
 	removed, removedIsDuration := retentionFlag(c, "keep-removed")
 	switch {
@@ -108,9 +115,9 @@ func newPruner(c *cli.Context) (p *retention.Pruner, err error) {
 		return nil, term.Usagef("backup prune: --remove takes one VOLUME, and neither --keep nor --keep-bases nor --keep-removed")
 	case c.Bool("remove"):
 	case !isDuration || age != 0 && age < time.Minute:
-		return nil, term.Usagef("backup prune: --keep %q: want for how long backups are kept, such as 30d, and at least 1m; 0s keeps all", c.String("keep"))
+		return nil, term.Usagef("backup prune: --keep %q: want for how long backups are kept, such as 30d, and at least 1min; 0s keeps all", c.String("keep"))
 	case !removedIsDuration || removed != 0 && removed < time.Minute:
-		return nil, term.Usagef("backup prune: --keep-removed %q: want for how long the backups of a removed volume are kept, such as 90d, and at least 1m; 0s keeps them", c.String("keep-removed"))
+		return nil, term.Usagef("backup prune: --keep-removed %q: want for how long the backups of a removed volume are kept, such as 90d, and at least 1min; 0s keeps them", c.String("keep-removed"))
 	case c.Int("keep-bases") < 1:
 		return nil, term.Usagef("backup prune: --keep-bases %d: want 1 or more", c.Int("keep-bases"))
 	}
@@ -182,7 +189,7 @@ func pruneExit(c *cli.Context, failed, suspect error) error {
 	switch {
 	case suspect != nil:
 		f = &term.Failure{Code: term.ExitUnhealthy, Err: errors.New("backup prune: some backups are damaged, so their volumes were not pruned"),
-			Next: "find out whether somebody has tampered with the archive: blockrepl backup verify VOLUME --read-data"}
+			Next: "find out whether somebody has tampered with the archive: " + finding.Run("backup verify", "VOLUME", "--read-data").Text}
 	case failed == nil:
 		return nil
 	}
@@ -196,8 +203,15 @@ func removeFromOutside(ctx context.Context, c *cli.Context, p *retention.Pruner,
 	planner := *p
 	planner.DryRun = true
 	usage, err := planner.Remove(ctx, catalog, e)
+	if err == nil && e.Removed.IsZero() && !e.LeftOut() && !c.Bool("accept-loss") {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup prune: volume %s may still exist, because the archive does not say that it was removed", e.Name),
+			Next: "if its cluster is gone, or needs these backups no more, add --accept-loss"}
+	}
+	if loss := e.SnapshotLoss(); err == nil && loss != nil && !c.Bool("accept-loss") && !asks(c) {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup prune: %w", loss)}
+	}
 	if err == nil && !p.DryRun {
-		question := fmt.Sprintf("This deletes the backups of %s (%.8s), %s, for good. Type the volume's name to continue:", e.Name, e.Volume, units.Bytes(usage.Bytes))
+		question := fmt.Sprintf("This deletes the backups of %s (%.8s) and of its snapshots, %s, for good. Type the volume's name to continue:", e.Name, e.Volume, units.Bytes(usage.Bytes))
 		if err := confirm(c, question, e.Name); err != nil {
 			return err
 		}

@@ -25,15 +25,16 @@ while anybody reads the backups, and while a volume that was restored, activated
 them has no full backup (base) of its own. If several volumes had the name, give the id that
 "blockrepl backup list" prints.
 
-On a terminal it asks for the volume's name; elsewhere it needs --yes. After an interruption,
-type it again. A bucket with versioning keeps the deleted objects until its rules expire them.
+On a terminal it asks for the volume's name; elsewhere it needs --yes, and also --accept-loss
+if the backups include named snapshots. After an interruption, type it again.
+A bucket with versioning keeps the deleted objects until its rules expire them.
 If the servers' keys may not delete, use "blockrepl backup prune --remove" with other keys.
 
 EXAMPLES:
    blockrepl backup remove vol1 --dry-run
    blockrepl backup remove vol1
 ` + volumeExits,
-		Flags: withTimeout(adminFlags(yesFlag(), dryRunFlag(),
+		Flags: withTimeout(adminFlags(yesFlag(), acceptLossFlag("named snapshots, or the backups of a volume that another cluster may still have"), dryRunFlag(),
 			&cli.StringFlag{Name: "cluster", Usage: "the backups were made by the cluster `NAME` (default: the server's)"},
 		), 24*time.Hour),
 		Action: adminAction(exactly("NAME"), backupRemove),
@@ -41,9 +42,13 @@ EXAMPLES:
 }
 
 func backupRemove(c *cli.Context, a *client.Client) error {
-	q := client.RemoveBackupRequest{Volume: c.Args().First(), Cluster: c.String("cluster"), DryRun: true}
+	q := client.RemoveBackupRequest{Volume: c.Args().First(), Cluster: c.String("cluster"), AcceptLoss: c.Bool("accept-loss"), DryRun: true}
 	if !c.Bool("dry-run") {
 		plan, err := askOnce(c, a.RemoveBackup, q)
+		if client.LossOf(err) != "" && asks(c) { // the question counts the snapshots, and answers no other refusal
+			q.AcceptLoss = true
+			plan, err = askOnce(c, a.RemoveBackup, q)
+		}
 		if err != nil {
 			return err
 		}
@@ -62,6 +67,9 @@ func backupsText(r *client.RemoveBackupReport) string {
 	with := ""
 	if r.Snapshots > 0 {
 		with = " with " + term.Count(uint64(r.Snapshots), "named snapshot")
+	}
+	if r.MayExist {
+		with += ", a volume that another cluster may still have"
 	}
 	return fmt.Sprintf("the backups of %s (%.8s)%s, %s in %s, from %s", r.Volume, r.UUID, with, units.Bytes(r.Bytes), term.Count(uint64(r.Objects), "object"), r.Archive)
 }

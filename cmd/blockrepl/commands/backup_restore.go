@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
@@ -33,8 +33,7 @@ TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is cr
 much faster than filling an existing one. It is called VOLUME.partial until it is whole. The
 backup supplies the options that no flag gives. The command names and leaves out the options that
 do not fit this cluster. It also leaves out the label if you restore under another name.
-If the archive has a second history, the command prints the --at NUMBER/CHECKSUM to restore it.
---from and --to are other spellings of --archive and --at.
+If the archive has two branches of the volume, the command prints --at NUMBER/CHECKSUM for each.
 If somebody has deleted or overwritten the backups in a bucket with versioning, add --as-of.
 
 The restore is refused if a client has written to VOLUME, if VOLUME is a clone, or while another
@@ -79,7 +78,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive (with a TIME: had that name at that time), or has this uuid; NAME@SNAPSHOT is one of its snapshots (default: VOLUME)"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all, the backups were made by the cluster `NAME` (default: this one, or the archive's only one)"},
 			&cli.BoolFlag{Name: "with-snapshots", Usage: "bring back the named snapshots too, as snapshots"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged, and without the snapshots that the archive cannot supply"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged, without the snapshots that the archive cannot supply, and with a backup that was found wrong"},
 			volumesOnlyFlag(),
 			ignoreSpaceFlag(),
 			noMajorityFlag(),
@@ -139,7 +138,7 @@ func checkRestoredName(c *cli.Context) error {
 	case c.IsSet("volumes-only"):
 		return term.Usagef("backup restore: --volumes-only needs --all")
 	case strings.Contains(volume, "@"):
-		return term.Usagef("backup restore: a snapshot is restored into a volume of its own: blockrepl backup restore NEW --source %s", volume)
+		return term.Usagef("backup restore: a snapshot is restored into a volume of its own: %v", finding.Run("backup restore", "NEW", "--source", volume))
 	case !client.ValidName(volume):
 		return term.Usagef("backup restore: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", volume)
 	}
@@ -177,9 +176,6 @@ func watchRestore(c *cli.Context, a *client.Client, volume string, q client.Rest
 		})
 	}
 	r, err := a.RestoreBackup(ctx, volume, q, show)
-	if errors.Is(err, errors.ErrUnsupported) {
-		r, err = restorejob.Attend(ctx, reachOf(a), volume, a.UUID, q, show)
-	}
 	stopProgress()
 	if r != nil {
 		return cmp.Or(output(c, r, func(w io.Writer) { printRestore(c, w, r) }), err)
@@ -187,7 +183,7 @@ func watchRestore(c *cli.Context, a *client.Client, volume string, q client.Rest
 	printOutcome(c, err)
 	if filling != "" && ctx.Err() != nil {
 		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole (only partly restored)", volume),
-			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", filling)})
+			Next: fmt.Sprintf("type the same command again, or give it up: %v", finding.Run("volume remove", filling))})
 	}
 	if a.Server != "" && !q.DryRun && ctx.Err() != nil && lacksAnswer(err) { // no update has told how far it came
 		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s may be only partly restored", volume),
@@ -206,16 +202,6 @@ func checkAnswers(ctx context.Context, a *client.Client, volume string) error {
 		return err
 	}
 	return nil
-}
-
-// reachOf sends the steps of a restore one by one, for a server before 0.6.0.
-func reachOf(a *client.Client) restorejob.Reach {
-	return func(server, uuid string) restorejob.Operations {
-		if server == "" && uuid == "" {
-			return a.ByID("")
-		}
-		return atServer(a, server, uuid)
-	}
 }
 
 func printRestore(c *cli.Context, w io.Writer, r *client.RestoreBackupReport) {

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -47,7 +48,7 @@ func runRestoreJob(c *cli.Context, a *client.Client, request client.RestoreJobRe
 	if c.Bool("json") {
 		line.out = io.Discard
 	}
-	w := restorewatch.Watcher{Admin: a, Out: line, Warnings: c.App.ErrWriter, Cancel: "blockrepl backup restore --cancel", Seen: line.note, Request: request}
+	w := restorewatch.Watcher{Admin: a, Out: line, Warnings: c.App.ErrWriter, Cancel: finding.Run("backup restore", "--cancel").Text, Seen: line.note, Request: request}
 	stop := pollProgress(ctx, c.App.ErrWriter, line.show)
 	job, err := w.Run(ctx)
 	stop()
@@ -96,7 +97,7 @@ func (p *restoreProgress) show(ctx context.Context) {
 	}
 	text := workText(&client.WorkStatus{What: "restore", DoneBytes: work.DoneBytes, TotalBytes: work.TotalBytes, LeftSeconds: work.LeftSeconds})
 	if work.Obstacle != "" {
-		text += "; for its last obstacle see: blockrepl jobs"
+		text += "; for its last obstacle see: " + finding.Run("jobs").Text
 	}
 	fmt.Fprint(p.terminal, eraseLine+text)
 	p.shown = true
@@ -105,7 +106,7 @@ func (p *restoreProgress) show(ctx context.Context) {
 func cancelRestores(c *cli.Context, a *client.Client) error {
 	for _, name := range []string{"at", "source", "archive", "as-of", "cluster", "volumes-only"} {
 		if c.IsSet(name) {
-			return term.Usagef("backup restore: --cancel takes the ids of jobs, which `blockrepl jobs` lists, and no --%s", name)
+			return term.Usagef("backup restore: --cancel takes the ids of jobs, which `%v` lists, and no --%s", finding.Run("jobs"), name)
 		}
 	}
 	q := client.CancelRestoreJobsRequest{IDs: c.Args().Slice(), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}

@@ -66,9 +66,7 @@ func (s countingStore) Get(ctx context.Context, name string, bytesMax int) ([]by
 // burnDown ends the cluster, and returns a new one of n servers with the same archive and an unwritten vol0.
 func (o operator) burnDown(n int, name string) (operator, *dataReads) {
 	time.Sleep(40 * time.Second) // virtual time, in which the archive gets everything
-	for i := range o.Servers {
-		o.Kill(i)
-	}
+	o.KillAll()
 	time.Sleep(time.Minute)
 	return o.secondSite(n, name)
 }
@@ -153,7 +151,7 @@ func TestRestoreAllBringsBackTheClusterAndNamesWhatStaysBehind(t *testing.T) {
 		o, reads := old.burnDown(2, "new")
 		o.do("backup restore --all nothing-*", term.ExitError, "matches no volume")
 		o.do("backup restore --all --cluster other", term.ExitRefused, "belong to lab")
-		o.do("backup restore --all --to 17", term.ExitUsage, "numbers of its own")
+		o.do("backup restore --all --at 17", term.ExitUsage, "numbers of its own")
 		o.do("backup restore --all --dry-run", 0, "4 would be restored")
 		o.wantVolumes("vol0")
 		wantAll(t, o.do("backup restore --all", 0, "4 restored"), "gone (", "it was removed at", "copies=3 becomes 2",
@@ -210,7 +208,7 @@ func TestRestoreAllTakesOneMomentAndAFailureStopsNoOther(t *testing.T) {
 		o.put("used", 0, "mine")
 		o.do("backup restore --all d*", term.ExitRefused, "add --cluster lab")
 		o.wantVolumes("used vol0")
-		wantAll(t, o.do("backup restore --all d* w* --to monday --copies 2 --cluster lab", term.ExitError, "1 restored, 1 failed"), `no snapshot "monday" of volume web`)
+		wantAll(t, o.do("backup restore --all d* w* --at monday --copies 2 --cluster lab", term.ExitError, "1 restored, 1 failed"), `no snapshot "monday" of volume web`)
 		o.wantVolumes("db used vol0")
 		o.want("db", 0, "monday")
 

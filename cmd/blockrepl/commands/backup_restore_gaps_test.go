@@ -19,13 +19,11 @@ func TestRestoreAllFailsForAVolumeWhoseOldMomentsAreGone(t *testing.T) {
 			change(o)
 			o.Archive.Bases, o.Archive.Keep, o.RingBytes = time.Minute, retention.Keep{Age: time.Minute}, 256<<10
 		}
-		for i := range old.Servers {
-			old.Kill(i)
-		}
+		old.KillAll()
 		old.Start(0, 1, 2)
 		old.AwaitHealthy(0, 1, 2)
 		old.do("volume create db 1MiB", 0, "")
-		old.Must(old.Operator(0).Set(old.T.Context(), "db", client.SetRequest{KeepBytes: 1 << 16})) // so that an outage makes a gap
+		old.Must(servertest.APIOf(old.Servers[0]).SetUnchecked(old.T.Context(), "db", client.SetRequest{KeepBytes: 1 << 16})) // so that an outage makes a gap
 		old.put("db", 0, "monday")
 		old.settle()
 		old.settle()

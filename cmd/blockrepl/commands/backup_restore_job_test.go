@@ -1,10 +1,7 @@
 package commands
 
 import (
-	"bytes"
 	"io"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -77,11 +74,11 @@ func TestRestoreJobOutlivesItsCommand(t *testing.T) {
 func TestRestoreJobKeepsItsBackupsUntilItIsCanceled(t *testing.T) {
 	afterLoss(t, func(o operator, reads *dataReads, _ string) {
 		time.Sleep(11 * time.Minute) // virtual time, after which the lost cluster counts as gone
-		o.do("backup remove db --dry-run", 0, "would delete")
+		o.do("backup remove db --dry-run --accept-loss", 0, "would delete")
 		reads.reset(10 * time.Second)
 		job, err := o.Operator(1).StartRestoreJob(o.T.Context(), client.RestoreJobRequest{})
 		o.Must(nil, err)
-		o.do("backup remove db --yes", term.ExitRefused, "the job "+job.ID+" is restoring from the backups of db")
+		o.do("backup remove db --yes --accept-loss", term.ExitRefused, "the job "+job.ID+" is restoring from the backups of db")
 		o.do("backup restore --all db --copies 2", term.ExitRefused, "is restoring the volume; wait for that job")
 		o.awaitFilling()
 		o.do("backup restore --cancel "+job.ID, 0, "canceled the job "+job.ID)
@@ -167,23 +164,6 @@ func TestRestoreJobSurvivesCrashes(t *testing.T) {
 	}
 }
 
-// routeless answers as a server of 0.4.0 does to a path that it lacks.
-type routeless struct{}
-
-func (routeless) RoundTrip(r *http.Request) (*http.Response, error) {
-	rec := httptest.NewRecorder()
-	http.NotFound(rec, r)
-	return rec.Result(), nil
-}
-
-func TestRestoreAllSaysWhatToDoAtAServerOf040(t *testing.T) {
-	var out bytes.Buffer
-	env := Env{Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return routeless{} }}
-	if code := Run(t.Context(), strings.Fields("backup restore --all"), env); code != term.ExitRefused || !strings.Contains(out.String(), "nothing was changed; upgrade and restart it") {
-		t.Errorf("exit %d: %s", code, &out)
-	}
-}
-
 func TestRestoreAllGivesEachNameWhatItHadAtATime(t *testing.T) {
 	atCluster(t, func(old operator) {
 		for _, name := range []string{"blue", "green"} {
@@ -219,5 +199,33 @@ func TestRestoreJobForOneVolumeTakesAnImage(t *testing.T) {
 		if image := o.Servers[0].Volume("db").Local().Image; image != chosen {
 			o.T.Errorf("the image is %q", image)
 		}
+	})
+}
+
+// Bug: a second restore under the same name overwrote the first in place, even under a reader.
+func TestRestoreJobKeepsAFinishedRestore(t *testing.T) {
+	atCluster(t, func(o operator) {
+		restore := func(at string) client.RestoreJobVolume {
+			q := client.RestoreJobRequest{Volume: "db", SourceUUID: o.Vol(0).UUID().String(), At: at}
+			w := restorewatch.Watcher{Admin: o.Operator(0), Request: q, Out: io.Discard, Warnings: io.Discard}
+			job, err := w.Run(o.T.Context())
+			if job == nil {
+				o.T.Fatal(err)
+			}
+			return job.Volumes[0]
+		}
+		o.put("vol0", 0, "first")
+		o.do("backup wait vol0", 0, "can be restored")
+		restore("")
+		o.put("vol0", 0, "later")
+		o.do("snapshot create vol0@monday", 0, "monday")
+		o.do("backup wait vol0", 0, "can be restored")
+		if v := restore(""); v.Outcome != client.RestorePresent {
+			o.T.Errorf("the same request again: %+v", v)
+		}
+		if v := restore("monday"); v.Code != client.CodeRefused || !strings.Contains(v.Reason, "exists") {
+			o.T.Errorf("another moment: %+v", v)
+		}
+		o.want("db", 0, "first")
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/urfave/cli/v2"
 )
 
@@ -68,11 +69,10 @@ type volumeBackup struct {
 func (b *volumeBackup) adoptUpkeep(other *client.ArchiveStatus) {
 	b.Unpruned = cmp.Or(b.Unpruned, other.Unpruned)
 	b.Tampering = cmp.Or(b.Tampering, other.Tampering)
-	if other.Twin {
-		b.Twin, b.Failure = true, other.Failure
+	if other.Forked {
+		b.Forked, b.Failure = true, other.Failure
 	}
-	omitsOrigin := b.SharesOrigin && !other.SharesOrigin // a server of 0.5.0 locks only the clone's own objects
-	if b.Lock == nil && !omitsOrigin || other.Unprotected() != "" {
+	if b.Lock == nil || other.Unprotected() != "" {
 		b.Lock = other.Lock
 	}
 	if other.Proof != nil && (other.Sends || b.Proof == nil) && !b.Proof.Unmended() {
@@ -85,8 +85,7 @@ func (b *volumeBackup) adoptUpkeep(other *client.ArchiveStatus) {
 }
 
 // backupsOf returns the backup state of each volume. It prefers the report of the contacted server, then that of the
-// server that uploads the volume, and then asks the in-sync copies. The last step is needed because the cluster's
-// status lacks the reports of servers that run 0.3.0.
+// server that uploads the volume, and then asks the in-sync copies.
 func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster *client.ClusterStatus) (list []volumeBackup) {
 	asked := map[string]*client.Status{own.Server: own}
 	reportOf := func(server, volume string) *client.ServerArchive {
@@ -115,7 +114,7 @@ func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster
 			}
 		}
 		if r == nil {
-			r = &client.ServerArchive{ArchiveStatus: client.ArchiveStatus{Unseen: true, Failure: "the volume's servers are away, out of sync, or have no archive; see blockrepl status " + v.Name}}
+			r = &client.ServerArchive{ArchiveStatus: client.ArchiveStatus{Unseen: true, Failure: "the volume's servers are away, out of sync, or have no archive; see " + finding.Run("status", v.Name).Text}}
 		}
 		b.ArchiveStatus = r.ArchiveStatus
 		b.Server = r.Server
@@ -195,7 +194,7 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 		if err := output(c, struct{}{}, func(io.Writer) {}); err != nil {
 			return err
 		}
-		next := "to make backups: blockrepl backup archive set URL; to see what is set: blockrepl backup archive show"
+		next := "to make backups: " + finding.Run("backup archive set", "URL").Text + "; to see what is set: " + finding.Run("backup archive show").Text
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s sends no volume to an archive, nor does any other that answers", cluster.Server),
 			Next: next}
 	}
@@ -205,7 +204,7 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 	for _, b := range list {
 		a := &b.ArchiveStatus
 		found[b.name] = b
-		late = late || b.Server == "" || b.Unconfirmed != "" || !isArchived(a) || a.Unpruned != "" || a.Tampering != "" || a.Twin || a.Unprotected() != ""
+		late = late || b.Server == "" || b.Unconfirmed != "" || !isArchived(a) || a.Unpruned != "" || a.Tampering != "" || a.Forked || a.Unprotected() != ""
 		switch {
 		case b.Server == "":
 			t.Row(b.name, "no server reports on its backups")
@@ -256,7 +255,7 @@ func proofLines(subject string, p *client.Proof) []string {
 
 func differenceLines(subject string, p *client.Proof) (lines []string) {
 	for _, d := range p.Differences {
-		lines = append(lines, "! "+subject+" "+d.String())
+		lines = append(lines, "! "+subject+" "+wording.DifferenceText(d))
 	}
 	return lines
 }
@@ -299,7 +298,7 @@ func warnOfHeldRemovals(w io.Writer, removed []client.HeldBackups) {
 // isArchived reports whether a volume's backup needs no attention: a recent state can be restored, or soon can be, or
 // the volume needs no backup.
 func isArchived(a *client.ArchiveStatus) bool {
-	if a.Proof.Trouble("the backup") != "" {
+	if wording.ProofTrouble(a.Proof, "the backup") != "" {
 		return false
 	}
 	if a.Description != nil && a.Description.LagSeconds > archiveTooLate.Seconds() {

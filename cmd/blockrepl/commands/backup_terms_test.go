@@ -46,7 +46,7 @@ func TestRestoreToATimeGivesTheVolumeThatHadTheName(t *testing.T) {
 		live := o.idOf("next")[:8]
 		o.do("volume remove db --yes --disconnect", 0, "")
 		nobody := instant()
-		o.do("volume restore db", 0, "")
+		o.do("volume undelete db", 0, "")
 		o.settle()
 		o.do("backup list", 0, "former names: db, spare")
 		wantAll(t, o.do("backup list db", 0, ""), "called next: cloned from "+live, "called db: renamed at", "called db: undeleted at")

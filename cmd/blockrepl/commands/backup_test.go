@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 func TestArchiveIsCompleteOnlyIfRestorable(t *testing.T) {
@@ -36,8 +37,9 @@ func TestArchiveIsCompleteOnlyIfRestorable(t *testing.T) {
 func TestArchiveTroubleSetsTheExitStatus(t *testing.T) {
 	var cluster, server statusResponse
 	cluster.Servers = []client.ServerStatus{}
-	cluster.ClusterVolumes = []client.ClusterVolume{{State: client.StateHealthy, ArchiveLate: true}}
-	server.Volumes = []client.VolumeStatus{{State: client.StateHealthy, Archive: &client.ArchiveStatus{Late: true}}}
+	late := finding.List{finding.New(finding.LateArchive, "the archive lacks records", finding.None)}
+	cluster.ClusterVolumes = []client.ClusterVolume{{State: client.StateHealthy, Findings: late}}
+	server.Volumes = []client.VolumeStatus{{State: client.StateHealthy, Findings: late}}
 	for what, err := range map[string]error{"status": cluster.exit(), "status --server": server.exit(), "drill": drillExit(&client.DrillReport{Failure: "differs"})} {
 		if err != term.QuietExit(term.ExitUnhealthy) && asFailure(err).Code != term.ExitUnhealthy {
 			t.Errorf("%s: got %v, want exit status 4", what, err)

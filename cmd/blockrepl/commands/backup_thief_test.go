@@ -135,6 +135,10 @@ func TestPruneNeedsNoCluster(t *testing.T) {
 	o.do(prune+" --keep 30d --json", 0, `"done": true`)
 	o.do(prune+" --remove db --yes", term.ExitRefused, "does not say that volume db was removed")
 	o.do(prune+" --remove twin --yes", term.ExitRefused, "does not say that volume twin was removed")
+	silent := &archive.Description{Name: "silent", Size: 1 << 20, Written: time.Now().Add(-time.Hour)}
+	o.Must((&archive.Archive{Store: store, Volume: record.VolumeID{9}}).Describe(t.Context(), func(*archive.Description) *archive.Description { return silent }))
+	o.do(prune+" --remove silent --yes", term.ExitRefused, "add --accept-loss")
+	o.do(prune+" --remove silent --yes --accept-loss", 0, "deleted the backups of silent")
 	o.do(prune+" --remove old", term.ExitUsage, "add --yes")
 	o.do(prune+" --remove old --yes", 0, "deleted the backups of old")
 	o.do(prune+" --keep 30d old", term.ExitRefused, "old")

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -63,7 +63,6 @@ type awaitedBackup struct {
 	// completeAt is when the round of polls began in which the servers first reported a complete backup, or zero. Only
 	// a later audit counts.
 	completeAt time.Time
-	audited    bool // the last successful poll rests on such an audit
 }
 
 func backupWait(c *cli.Context, a *client.Client) error {
@@ -83,7 +82,7 @@ func backupWait(c *cli.Context, a *client.Client) error {
 	case !b.over:
 		return notArchivedError(b.name, b.obstacle())
 	case b.archive.LeftOut != "":
-		return &term.Failure{Code: term.ExitRefused, Err: errors.New(b.outcome()), Next: "see blockrepl volume show " + b.name}
+		return &term.Failure{Code: term.ExitRefused, Err: errors.New(b.outcome()), Next: "see " + finding.Run("volume show", b.name).Text}
 	}
 	return output(c, b.archive, func(w io.Writer) { fmt.Fprintln(w, b.outcome()) })
 }
@@ -182,7 +181,6 @@ func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []
 	quiet := *a
 	quiet.Passed = nil // or every forwarded poll would print a line
 	told := map[string]bool{}
-	defer remarkOnUnaudited(c, list)
 	for list = slices.Clone(list); ; {
 		now := time.Now() // the same for all volumes, so that clones can share an audit
 		inParallel(len(list), confirmsMax, func(i int) { list[i].ask(ctx, &quiet, now) })
@@ -200,20 +198,6 @@ func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []
 		if len(list) == 0 || !clock.Sleep(ctx, archivePoll) {
 			return
 		}
-	}
-}
-
-// remarkOnUnaudited names the volumes whose wait has succeeded by the servers' memory alone.
-func remarkOnUnaudited(c *cli.Context, list []*awaitedBackup) {
-	var names []string
-	for _, b := range list {
-		if b.over && b.err == nil && b.archive.LeftOut == "" && !b.archive.Unused && !b.audited {
-			names = append(names, b.name)
-		}
-	}
-	if len(names) > 0 {
-		fmt.Fprintf(c.App.ErrWriter, "the store was not checked for %s, because servers before release 0.6.0 answer from memory; check each volume, as with: blockrepl backup verify %s\n",
-			units.Some(names, 10), names[0])
 	}
 }
 
@@ -254,12 +238,8 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 	if b.verdict == nil {
 		b.uuid = current.UUID
 	}
-	if current.Verdict == nil { // a server of release 0.5.0 leaves the verdict to its client
-		current.Verdict = backup.Judge(current, b.verdict)
-	}
-	b.verdict = current.Verdict
+	b.verdict = cmp.Or(current.Verdict, new(client.BackupVerdict))
 	b.archive = current.Archive
-	b.audited = current.Audited
 	b.unconfirmed = ""
 	if b.archive == nil {
 		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, and is not ready to take that task over from another server", current.Server, b.name),
@@ -303,5 +283,5 @@ func notArchivedError(volumes, obstacle string) *term.Failure {
 		obstacle = ": " + obstacle
 	}
 	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("backup wait: the archive does not yet have all of %s%s", volumes, obstacle),
-		Next: "look at blockrepl backup status, and type the same command again"}
+		Next: "look at " + finding.Run("backup status").Text + ", and type the same command again"}
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -81,8 +83,8 @@ func spreadMasters(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	r := balanceReport{Moves: []doneMove{}, Leads: st.Leads()}
-	for _, m := range st.Moves() {
+	r := balanceReport{Moves: []doneMove{}, Leads: balance.Leads(&st)}
+	for _, m := range balance.Moves(&st) {
 		began := time.Now()
 		if !c.Bool("dry-run") {
 			ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
@@ -184,7 +186,7 @@ func awaitBalancedCopies(c *cli.Context, a *client.Client, plan *client.MoveRepo
 	})
 	if len(left) > 0 {
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s did not move, such as %s", term.Count(uint64(len(left)), "volume"), left[0].Volume),
-			Next: "see `blockrepl events`, then repeat the command"}
+			Next: "see `" + finding.Run("events").Text + "`, then repeat the command"}
 	}
 	if !c.Bool("json") {
 		fmt.Fprintln(c.App.Writer, "all moves are done")

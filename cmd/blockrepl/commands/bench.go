@@ -42,10 +42,6 @@ The loads run inside the server that is the scratch volume's master. So their fi
 the replication, but neither NBD nor the network to a client. Reads come from the page cache
 unless the data written is larger than the server's memory.
 
-A server of 0.4.0 can hold a copy of the scratch volume. But it cannot measure its own disks or
-its links to other servers of 0.4.0, and it cannot run the loads. The report names the figures
-that are missing.
-
 EXAMPLES:
    blockrepl bench
    blockrepl bench --servers a,b,c --size 20GiB --time 1m

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: bench.go. Does: creates the scratch volume, asks the servers to measure, and deletes the scratch volume.
@@ -94,12 +95,12 @@ func (r *benchRun) poll(ctx context.Context) (client.ClusterStatus, error) {
 	}
 	for _, v := range list.Volumes {
 		if strings.HasPrefix(v.Name, client.ScratchPrefix) && v.Label == client.ScratchLabel {
-			warn(r.stderr, fmt.Sprintf("%s is the scratch volume of another run; if that run has ended, type: blockrepl volume remove %[1]s --yes", v.Name))
+			warn(r.stderr, fmt.Sprintf("%s is the scratch volume of another run; if that run has ended, type: %v", v.Name, finding.Run("volume remove", v.Name, "--yes")))
 		}
 	}
 	for _, v := range list.Removed {
 		if removedScratch.MatchString(v.Name) {
-			warn(r.stderr, fmt.Sprintf("the removed volume %s still takes space; if it was a scratch volume, type: blockrepl volume remove %[1]s --yes", v.Name))
+			warn(r.stderr, fmt.Sprintf("the removed volume %s still takes space; if it was a scratch volume, type: %v", v.Name, finding.Run("volume remove", v.Name, "--yes", "--accept-loss")))
 		}
 	}
 	return status, nil
@@ -135,11 +136,11 @@ func (r *benchRun) deleteScratch(ctx context.Context, scratch *client.CreateRepo
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.timeout)
 	defer cancel()
 	// Pass Disconnect, because after Ctrl-C the workload may stay attached to the volume for a moment.
-	removed, err := r.admin.ByID(scratch.UUID).Remove(ctx, scratch.Volume, client.RemoveRequest{Disconnect: true})
+	removed, err := r.admin.ByID(scratch.UUID).Remove(ctx, scratch.Volume, client.RemoveRequest{Disconnect: true, AcceptLoss: true})
 	if err != nil || removed.KeptSeconds == 0 {
 		return err
 	}
-	_, err = r.admin.Remove(ctx, scratch.Volume+"~"+scratch.UUID[:8], client.RemoveRequest{})
+	_, err = r.admin.Remove(ctx, scratch.Volume+"~"+scratch.UUID[:8], client.RemoveRequest{AcceptLoss: true})
 	return err
 }
 

@@ -111,17 +111,16 @@ func TestBenchDeletesItsVolumeAfterTrouble(t *testing.T) {
 	})
 }
 
-func TestBenchNamesWhatAnOldServerCannotMeasure(t *testing.T) {
+func TestBenchNamesWhatAServerCannotMeasure(t *testing.T) {
 	atCluster(t, func(o operator) {
-		o.Hide(0, "ping")
 		report, _ := divertedOperator{o, func(w http.ResponseWriter, r *http.Request) bool {
-			old := r.URL.Path == "/v1/servers/a/bench"
-			if old {
-				http.NotFound(w, r)
+			refuses := r.URL.Path == "/v1/servers/a/bench"
+			if refuses {
+				http.Error(w, `{"error":"not now","code":"refused"}`, http.StatusConflict)
 			}
-			return old
+			return refuses
 		}}.bench(o.T.Context(), term.ExitError)
-		if len(report.Missing) != 1 || !strings.Contains(report.Missing[0], "server a") || !strings.Contains(report.Missing[0], "before 0.5.0") {
+		if len(report.Missing) != 1 || !strings.Contains(report.Missing[0], "server a") || !strings.Contains(report.Missing[0], "not now") {
 			t.Errorf("missing: %q", report.Missing)
 		}
 		if len(report.Disks) != 4 || len(report.Links) != 3 || len(report.Loads) != 5 || report.LoadsAt != "b" || report.AtMaster {

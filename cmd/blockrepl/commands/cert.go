@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -45,8 +46,7 @@ With an admin's certificate every command works from a workstation, by --host. A
 everything except the data of volumes, and changes nothing. Neither certificate opens a volume.
 
 An operator opens and manages the volumes of the projects that --project names, and sees no
-others. --project also limits the viewers and clients of the same command. A server of 0.4.0
-refuses all such certificates.
+others. --project also limits the viewers and clients of the same command.
 
 The command tells the cluster of the new certificates, for "cert list" and the audit trail, if
 --host, BLOCKREPL_ADMIN or the configuration names a server. If that fails, it only warns. The
@@ -114,13 +114,10 @@ func runCert(c *cli.Context) error {
 	}
 	return output(c, report, func(w io.Writer) {
 		showCerts(w, &r)
-		if invocationOf(c).oldSpelling {
-			return
-		}
 		if registered {
 			fmt.Fprintln(w, "the cluster lists the new certificates")
 		} else if !r.CAMade && slices.ContainsFunc(r.Made, func(q cert.Request) bool { return q.Role != client.HolderServer }) {
-			fmt.Fprintln(w, "the cluster learns of a certificate at its first use; to tell it now: blockrepl cert register --dir "+dir)
+			fmt.Fprintln(w, "the cluster learns of a certificate at its first use; to tell it now: "+finding.Run("cert register", "--dir", dir).Text)
 		}
 	})
 }
@@ -267,7 +264,7 @@ func showCerts(w io.Writer, created *authority.Created) {
 		case client.HolderClient:
 			fmt.Fprintf(w, "made %s; on the client:\n   nbdinfo 'nbds://HOST/VOLUME?tls-certificates=%s'\n", path, path)
 		default:
-			fmt.Fprintf(w, "made %s; on the workstation:\n   blockrepl status --host HOST --certificates %s\n", path, path)
+			fmt.Fprintf(w, "made %s; on the workstation:\n   %v\n", path, finding.Run("status", "--host", "HOST", "--certificates", path))
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/urfave/cli/v2"
@@ -55,7 +56,7 @@ func certRegister(ctx context.Context, c *cli.Context, a *client.Client) error {
 	}
 	printed := output(c, r, func(w io.Writer) {
 		for _, added := range r.Registered {
-			fmt.Fprintln(w, would(c, "registered ", "would register ")+added.Text())
+			fmt.Fprintln(w, would(c, "registered ", "would register ")+wording.Issued(&added))
 		}
 		if len(r.Registered) == 0 {
 			fmt.Fprintln(w, "the cluster already lists all valid certificates in "+c.String("dir"))

@@ -232,7 +232,7 @@ func TestLimitedDoorThatWasOffUntilItsCertificateExpiredIsRenewed(t *testing.T) 
 	}
 	ln.Close()
 	w, addr := &reloadable{t: t, dir: t.TempDir()}, ln.Addr().String()
-	line := strings.Fields(c.do("a", "invite w "+addr+" --volumes web-* --dir "+c.pki, term.ExitOK))
+	line := strings.Fields(c.do("a", "server invite w "+addr+" --volumes web-* --dir "+c.pki, term.ExitOK))
 	if code, _, errs := runHere(t, "join", c.addrs["a"], line[len(line)-1], "--dir", t.TempDir()); code != term.ExitOK {
 		t.Fatal(errs)
 	}
@@ -281,7 +281,7 @@ func TestLostCAIsReplacedWhileServersRun(t *testing.T) {
 	c.await("a", "b")
 	oldCA := cmdtest.ReadFile(t, filepath.Join(c.pki, "ca", "ca-cert.pem"))
 	vm, _ := c.open("b") // it never reads its files again
-	c.pki = makePKI(t, "lab", "--admin", "eve", "--client", "db1")
+	c.pki = makePKI(t, "lab", "--for-admin", "eve", "--for-client", "db1")
 	const old = "still use the old CA, and may be locked out when they reconnect: db1"
 	newCA := cmdtest.ReadFile(t, filepath.Join(c.pki, "ca", "ca-cert.pem"))
 	trust := func(id string, cas ...[]byte) {

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
@@ -47,7 +48,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage   3 refused, as without a majority
-   4 stored, but a server's version ignores it   6 the server does not answer`,
+   6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "role", Usage: "revoke only this `ROLE`: server, client, admin, operator or view"},
 			&cli.BoolFlag{Name: "older", Usage: "revoke only certificates older than the one that server NAME uses now"},
@@ -69,27 +70,22 @@ func certRevoke(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	err = output(c, r, func(w io.Writer) {
+	return output(c, r, func(w io.Writer) {
 		if !q.DryRun {
 			showRevoked(w, &r)
 			return
 		}
-		fmt.Fprintln(w, "would revoke "+r.Revocation.Text())
+		fmt.Fprintln(w, "would revoke "+wording.Revoked(&r.Revocation))
 		showAffected(w, &r)
 		if r.Unseen {
 			fmt.Fprintf(w, "warning: no certificate of %s is known here, so check the name\n", r.Revocation.Name)
 		}
 	})
-	if err == nil && len(r.Ignoring) > 0 {
-		return term.QuietExit(term.ExitUnhealthy)
-	}
-	return err
 }
 
 func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
-	force := forced(c, "no-majority", "ignore-clocks")
 	q = client.RevokeRequest{Name: c.Args().First(), Role: c.String("role"), Older: c.Bool("older"), DryRun: c.Bool("dry-run"),
-		Force: force, NoMajority: only(c, "no-majority", force), IgnoreClocks: only(c, "ignore-clocks", force)}
+		NoMajority: c.Bool("no-majority"), IgnoreClocks: c.Bool("ignore-clocks")}
 	if err := checkCertOptions(c); err != nil {
 		return q, err
 	}
@@ -113,9 +109,9 @@ func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
 
 func showRevoked(w io.Writer, r *client.RevokeReport) {
 	if r.Unseen {
-		fmt.Fprintf(w, "warning: no certificate of %s is known here, so check the name\nif it is right, the servers now refuse %s\n", r.Revocation.Name, r.Revocation.Text())
+		fmt.Fprintf(w, "warning: no certificate of %s is known here, so check the name\nif it is right, the servers now refuse %s\n", r.Revocation.Name, wording.Revoked(&r.Revocation))
 	} else {
-		fmt.Fprintln(w, "revoked "+r.Revocation.Text())
+		fmt.Fprintln(w, "revoked "+wording.Revoked(&r.Revocation))
 	}
 	showAffected(w, r)
 	if len(r.Away) > 0 {
@@ -124,18 +120,15 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 			fmt.Fprintln(w, "until then they accept the revoked key; if it was stolen, open their peer port only to the remaining servers before they return")
 		}
 	}
-	if len(r.Ignoring) > 0 {
-		fmt.Fprintf(w, "these servers still accept the revoked certificates until you upgrade these servers: %s\n", strings.Join(r.Ignoring, ", "))
-	}
 }
 
 // showAffected prints the holder's known certificates: those that the revocation covers, and then the others.
 func showAffected(w io.Writer, r *client.RevokeReport) {
 	for _, c := range r.Revoked {
-		fmt.Fprintln(w, "   "+c.Text())
+		fmt.Fprintln(w, "   "+wording.Issued(&c))
 	}
 	for _, c := range r.Remaining {
-		warn(w, "this certificate stays valid: "+c.Text())
+		warn(w, "this certificate stays valid: "+wording.Issued(&c))
 	}
 }
 

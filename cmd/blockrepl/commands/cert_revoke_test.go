@@ -2,7 +2,6 @@ package commands
 
 import (
 	"crypto/tls"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -53,7 +52,7 @@ func TestRevokedClientIsClosedAndRefusedEverywhere(t *testing.T) {
 	remote := []string{"status", "vol0", "--host", c.addrs["a"], "--certificates", filepath.Join(c.pki, "admin-eve")}
 	runUntil(t, "vol0", remote...)
 	c.do("b", "cert revoke eve --dir "+t.TempDir(), term.ExitOK)
-	runUntil(t, "eve", "cert", "revoked", "--admin", c.servers["a"].admin)
+	runUntil(t, "eve", "cert", "list", "--revoked", "--admin", c.servers["a"].admin)
 	c.servers["b"].end()
 	c.servers["c"].end()
 	c.servers["a"].end()
@@ -63,10 +62,32 @@ func TestRevokedClientIsClosedAndRefusedEverywhere(t *testing.T) {
 		t.Errorf("a revoked admin: exit %d, %s", code, errs)
 	}
 	c.do("a", "cert revoke db3 --role client", term.ExitRefused, "start 1 of b, c")
-	c.do("a", "cert revoke db3 --role client --force", term.ExitOK)
+	c.do("a", "cert revoke db3 --role client --no-majority --ignore-clocks", term.ExitOK)
 	c.start("b")
+	c.await("a", "b") // a admits no certificate without a majority
 	c.issue(dir, cert.Request{Role: client.HolderClient, Name: "db1"}, time.Hour)
 	c.open("a")
+}
+
+func TestLoneServerAdmitsCertificatesOnceTheOthersAreRetired(t *testing.T) {
+	c := newCertified(t, "abc", authority.Validity)
+	c.start("abc")
+	runUntil(t, "healthy", "volume", "list", "--admin", c.servers["a"].admin)
+	c.create("--for-viewer wall")
+	for _, s := range c.servers {
+		s.end()
+	}
+	c.start("a")
+	remote := []string{"volume", "list", "--host", c.addrs["a"], "--certificates", filepath.Join(c.pki, "view-wall")}
+	if code, _, errs := runHere(t, remote...); code == 0 || !strings.Contains(errs, "server retire ID --no-majority") {
+		t.Fatalf("a viewer at a server that is alone since its start: exit %d, %s", code, errs)
+	}
+	c.do("a", "volume remove vol0 --no-majority --yes", term.ExitOK)
+	c.do("a", "server retire b --no-majority", term.ExitOK)
+	c.do("a", "server retire c --no-majority", term.ExitOK)
+	if code, _, errs := runHere(t, remote...); code != 0 {
+		t.Errorf("after the retirement of the others: exit %d, %s", code, errs)
+	}
 }
 
 // Bug: the command took the role from an earlier revocation or from a file, and left the person's other roles valid.
@@ -140,23 +161,6 @@ func TestRevocationOfAnUnknownNameWarns(t *testing.T) {
 	c.do("a", "cert revoke eve --role admin --dir "+c.pki, term.ExitOK, "revoked all certificates of admin eve")
 }
 
-// Bug: the command reported plain success, although a server of 0.3.0 had named peers that still accept the holder.
-func TestRevocationThatAServerIgnoresExitsWith4(t *testing.T) {
-	addr := adminServer(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet {
-			answering([]client.Revocation{})(w, r)
-			return
-		}
-		answering(client.RevokeReport{Revocation: client.Revocation{Name: "db1", Role: client.HolderClient}, Ignoring: []string{"old"}})(w, r)
-	})
-	for flag, want := range map[string]string{"--json=false": "until you upgrade these servers: old", "--json": `"ignoring"`} {
-		code, out, errs := runHere(t, "cert", "revoke", "db1", "--role", "client", "--dir", t.TempDir(), "--admin", addr, flag)
-		if code != term.ExitUnhealthy || !strings.Contains(out, want) {
-			t.Errorf("%s: exit %d, want %d and %q: %s%s", flag, code, term.ExitUnhealthy, want, out, errs)
-		}
-	}
-}
-
 func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
 	c := newCertified(t, "ab", authority.Validity)
 	c.start("ab")
@@ -200,13 +204,13 @@ func TestReplacedServerOpensNoVolume(t *testing.T) {
 	}
 	c.issue(filepath.Join(b.dir, "pki"), cert.ServerRequest("b", "127.0.0.1"), authority.Validity)
 	c.start("b")
-	runUntil(t, "replaced", "cert", "revoked", "--admin", c.servers["a"].admin)
+	runUntil(t, "replaced", "cert", "list", "--revoked", "--admin", c.servers["a"].admin)
 	c.refuses("a", old, "another machine has replaced")
 
 	old = c.clientTLS(filepath.Join(b.dir, "pki"), client.HolderServer)
 	b.end()
 	c.await("a", "")
-	line := strings.Fields(c.do("a", "invite b "+c.addrs["b"]+" --force --dir "+c.pki, term.ExitOK))
+	line := strings.Fields(c.do("a", "server invite b "+c.addrs["b"]+" --no-majority --dir "+c.pki, term.ExitOK))
 	if _, err := c.servers["a"].dial(old, "vol0"); err != nil {
 		t.Errorf("an invitation alone voids the certificate: %v", err)
 	}

@@ -18,7 +18,7 @@ import (
 func makePKI(t *testing.T, cluster string, more ...string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "pki")
-	args := append([]string{"cert", "--dir", dir, "--cluster", cluster}, more...)
+	args := append([]string{"cert", "create", "--dir", dir, "--cluster", cluster}, more...)
 	if code, _, errs := runHere(t, args...); code != 0 {
 		t.Fatalf("cert: exit %d: %s", code, errs)
 	}
@@ -26,7 +26,7 @@ func makePKI(t *testing.T, cluster string, more ...string) string {
 }
 
 func TestServerCertificateNamesItsIDAndHosts(t *testing.T) {
-	dir := makePKI(t, "lab", "--server", "a=host-a,10.0.0.1")
+	dir := makePKI(t, "lab", "--for-server", "a=host-a,10.0.0.1")
 	cfg := cmdtest.PeerTLS(t, dir, client.HolderServer, "a", "lab")
 	leaf := cfg.Certificates[0].Leaf
 	for _, host := range []string{"a", "host-a", "10.0.0.1", "localhost", "127.0.0.1", "::1"} {
@@ -40,7 +40,7 @@ func TestServerCertificateNamesItsIDAndHosts(t *testing.T) {
 }
 
 func TestExpiringCertificatesAreReported(t *testing.T) {
-	dir := makePKI(t, "lab", "--server", "a=h", "--valid", "480h") // and the CA twice as long
+	dir := makePKI(t, "lab", "--for-server", "a=h", "--valid", "480h") // and the CA twice as long
 	certFile, key, ca := cert.ServerFiles(filepath.Join(dir, "server-a"))
 	cfg := config.Config{NBDTLS: config.NBDTLS{Mode: "require", Cert: certFile, Key: key, CA: ca}, PeerTLS: config.PeerTLS{Cert: certFile, Key: key, CA: ca}}
 	now := time.Now()
@@ -62,7 +62,7 @@ func TestExpiringCertificatesAreReported(t *testing.T) {
 func TestMetricsReportTheEarliestCertificateExpiry(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []struct{ name, valid string }{{"long", "9000h"}, {"short", "90h"}} { // a CA's are twice as long
-		if code, _, errs := runHere(t, "cert", "--dir", filepath.Join(dir, c.name), "--cluster", "lab", "--server", "a=127.0.0.1", "--valid", c.valid); code != term.ExitOK {
+		if code, _, errs := runHere(t, "cert", "create", "--dir", filepath.Join(dir, c.name), "--cluster", "lab", "--for-server", "a=127.0.0.1", "--valid", c.valid); code != term.ExitOK {
 			t.Fatal(errs)
 		}
 	}
@@ -85,9 +85,9 @@ func TestMetricsReportTheEarliestCertificateExpiry(t *testing.T) {
 }
 
 func TestCAOfAnotherClusterSignsWithAWarning(t *testing.T) {
-	dir := makePKI(t, "lab", "--server", "a=h")
+	dir := makePKI(t, "lab", "--for-server", "a=h")
 	for cluster, want := range map[string]bool{"lab": false, "prod": true} {
-		code, _, errs := runHere(t, "cert", "--dir", dir, "--cluster", cluster, "--admin", "of-"+cluster, "--json")
+		code, _, errs := runHere(t, "cert", "create", "--dir", dir, "--cluster", cluster, "--for-admin", "of-"+cluster, "--json")
 		if code != term.ExitOK || strings.Contains(errs, "belongs to cluster lab") != want {
 			t.Errorf("--cluster %s: exit %d, %q", cluster, code, errs)
 		}

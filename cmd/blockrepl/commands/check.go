@@ -24,7 +24,8 @@ func checkCommand() *cli.Command {
 		Description: `Checks the configuration by the rules of "serve": first the text, then what it names on
 this host, such as the data directory, disks, keys, certificates and images. A mistake in
 one volume or disk fails the check, although "serve" would start the others. Without --config
-and --cluster it reads /etc/blockrepl/blockrepl.toml.
+and --cluster it reads /etc/blockrepl/blockrepl.toml. Typed by root, it tries the keys and
+disks as the server's user.
 
 It reads the journal as a start does. That may take a while after a crash, and no server
 can start on it meanwhile. Nothing is created or changed.
@@ -119,12 +120,16 @@ func check(c *cli.Context) error {
 		problems := []error(nil)
 		if reload {
 			notes = append(daemon.PreviewReload(c.Context, configs[0]), configs[0].DiskNotes()...)
+			for _, err := range configs[0].CheckAsServerUser() {
+				notes = append(notes, err.Error())
+			}
 			problems = configs[0].CheckReload(func(string) bool { return true })
 			if !c.Bool("ignore-ended") {
 				problems = append(problems, configs[0].InvalidCertificates(time.Now())...)
 			}
 		} else {
 			problems, notes = configs[0].CheckHost()
+			problems = append(problems, configs[0].CheckAsServerUser()...)
 		}
 		archive := configs[0].ArchiveInUse()
 		notes = append(notes, archive.Notes...)

@@ -92,6 +92,16 @@ func TestSnapshotsAreWrittenVolumeAtName(t *testing.T) {
 	})
 }
 
+func TestOnlyThePlatformRemovesItsSnapshot(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.do("snapshot create vol0@pve-one", 0, "is taken")
+		o.do("snapshot remove vol0@pve-one", term.ExitRefused, "belongs to Kubernetes or Proxmox")
+		o.do("snapshot remove vol0@pve-one --as-platform", 0, "is removed")
+		o.do("snapshot create vol0@mine --hold", 0, "is taken")
+		o.do("snapshot remove vol0@mine --as-platform", term.ExitRefused, "is held")
+	})
+}
+
 func TestDryRunsCheckAndChangeNothing(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.do("volume create old 1MiB", 0, "")
@@ -160,10 +170,10 @@ func TestEachOverrideSkipsOnlyItsOwnCheck(t *testing.T) {
 		o.do("volume create new 1MiB --servers a --dry-run", term.ExitRefused, "add --no-majority")
 		o.do("volume create new 1MiB --servers a --ignore-space", term.ExitRefused, "add --no-majority")
 		o.do("volume create new 1MiB --servers a --no-majority", 0, "new is there")
-		o.do("volume create old 1MiB --servers a --force", 0, "old is there")
+		o.do("volume create old 1MiB --servers a --ignore-space --no-majority", 0, "old is there")
 		o.do("volume clone own@one twin --dry-run --ignore-space", term.ExitRefused, "add --no-majority")
 		o.do("volume clone own@one twin --dry-run --no-majority", 0, "twin")
-		o.do("volume clone own@one twin --dry-run --force", 0, "twin")
+		o.do("volume clone own@one twin --dry-run --ignore-space --no-majority", 0, "twin")
 		o.do("volume clone own@one twin --no-majority", 0, "twin")
 		o.do("volume resize vol0 32MiB --ignore-space", term.ExitRefused, "add --no-majority")
 		o.do("volume remove own --yes --no-majority", term.ExitRefused, "add --disconnect")

@@ -103,8 +103,8 @@ func volumeNames(ctx context.Context, a *client.Client) (names []string) {
 func snapshotNames(ctx context.Context, a *client.Client) (names []string) {
 	for _, volume := range volumeNames(ctx, a) {
 		names = append(names, volume+"@")
-		list, _ := a.Bookmarks(ctx, volume)
-		for _, b := range list.Bookmarks {
+		list, _ := a.Snapshots(ctx, volume)
+		for _, b := range list.Snapshots {
 			if !b.Automatic {
 				names = append(names, volume+"@"+b.Name)
 			}

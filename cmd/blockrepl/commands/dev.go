@@ -69,6 +69,17 @@ const (
 	devPortTries = 50 // base ports to try, from 10809 to 15709 in steps of 100
 )
 
+const (
+	devCluster     = "dev"
+	devBasePort    = 10809 // the NBD port of server a, unless a port is taken
+	devAdminOffset = 2
+)
+
+// devAddr returns an address of server number i: for NBD at offset 0, for peers at 1, and for commands at devAdminOffset.
+func devAddr(base, i, offset int) client.Addr {
+	return client.Addr(fmt.Sprintf("127.0.0.1:%d", base+10*i+offset))
+}
+
 var devIDs = []string{"a", "b", "c"}
 
 // devServer is a server that `blockrepl dev` runs as a child process. done is closed when the process has exited.
@@ -150,16 +161,15 @@ func devConfigs(dir string, size config.Size, onDegraded string) ([]*config.Conf
 	if err != nil {
 		return nil, err
 	}
-	port := func(i, offset int) client.Addr { return client.Addr(fmt.Sprintf("127.0.0.1:%d", base+10*i+offset)) }
 	var configs []*config.Config
 	for i, id := range devIDs {
 		cfg := config.Default()
-		cfg.Cluster = "dev"
+		cfg.Cluster = devCluster
 		cfg.ID = id
 		cfg.Data = filepath.Join(dir, id)
-		cfg.NBD, cfg.Peers, cfg.Admin = []client.Addr{port(i, 0)}, port(i, 1), port(i, 2)
+		cfg.NBD, cfg.Peers, cfg.Admin = []client.Addr{devAddr(base, i, 0)}, devAddr(base, i, 1), devAddr(base, i, devAdminOffset)
 		for j, other := range devIDs {
-			cfg.Servers = append(cfg.Servers, config.Server{ID: other, Addr: port(j, 1)})
+			cfg.Servers = append(cfg.Servers, config.Server{ID: other, Addr: devAddr(base, j, 1)})
 		}
 		cfg.Volumes = []config.Volume{{Name: "vol0", Size: size, Servers: devIDs, OnDegraded: onDegraded}}
 		cfg.Complete()

@@ -20,7 +20,7 @@ import (
 // a port is taken before a server binds it, that server reports the error.
 func devPorts() (base int, err error) {
 	for move := range devPortTries {
-		base = 10809 + 100*move
+		base = devBasePort + 100*move
 		if allFree(base) {
 			return base, nil
 		}
@@ -31,7 +31,7 @@ func devPorts() (base int, err error) {
 func allFree(base int) bool {
 	for i := range devIDs {
 		for offset := range 3 {
-			ln, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", base+10*i+offset))
+			ln, err := net.Listen("tcp", string(devAddr(base, i, offset)))
 			if err != nil {
 				return false
 			}

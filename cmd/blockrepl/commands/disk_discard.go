@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -52,7 +53,7 @@ func printFound(w io.Writer, list []client.FoundImage) {
 	if len(list) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "\nimages that other data directories have left; `blockrepl status` names those that need you:")
+	fmt.Fprintln(w, "\nimages that other data directories have left; `"+finding.Run("status").Text+"` names those that need you:")
 	t := term.NewTable(w)
 	t.Row("DISK", "VOLUME", "WHICH IS", "STANDING", "SINCE", "USED", "IMAGE")
 	for _, f := range list {

@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -61,7 +62,7 @@ func drainDisk(c *cli.Context, a *client.Client) error {
 	q := client.DiskDrainRequest{DryRun: c.Bool("dry-run"), Undo: undo}
 	q.Server, q.Disk, _ = strings.Cut(name, "/")
 	if q.Server == "" || q.Disk == "" {
-		return term.Usagef("%q: name the server and its disk, as in c/nvme2; see `blockrepl disk list`", name)
+		return term.Usagef("%q: name the server and its disk, as in c/nvme2; see `%v`", name, finding.Run("disk list"))
 	}
 	r, err := askOnce(c, a.DrainDisk, q)
 	switch {
@@ -75,7 +76,7 @@ func drainDisk(c *cli.Context, a *client.Client) error {
 	case undo:
 		return conclude(c, r, name+would(c, " accepts", " would accept")+" copies again", nil)
 	case c.Bool("no-wait"):
-		return conclude(c, r, name+" is being drained; to watch: blockrepl disk drain "+name, nil)
+		return conclude(c, r, name+" is being drained; to watch: "+finding.Run("disk drain", name).Text, nil)
 	}
 	r, err = followMoves(c, a, name, func(*client.CopyMove) bool { return true })
 	return conclude(c, r, drainedText(q, &r), err)
@@ -94,8 +95,8 @@ func drainedText(q client.DiskDrainRequest, r *client.MoveReport) string {
 	case r.Stays != "":
 		return fmt.Sprintf("%s serves no volume, but must stay in place: %s\nnext: %s", name, r.Stays, r.Next)
 	case len(kept) > 0:
-		return fmt.Sprintf("%s can be pulled: it holds only %s\nnext: replace it; or, before you remove its [[disk]] table, delete each of those: blockrepl volume remove %s",
-			name, keptText(kept), kept[0].Name)
+		return fmt.Sprintf("%s can be pulled: it holds only %s\nnext: replace it; or, before you remove its [[disk]] table, delete each of those: %v",
+			name, keptText(kept), finding.Run("volume remove", kept[0].Name))
 	}
 	return fmt.Sprintf("%s holds nothing, and can be pulled\nnext: replace it, or %s", name, pod.Reload("remove its [[disk]] table"))
 }

@@ -26,7 +26,7 @@ func diskListCommand() *cli.Command {
 		Name:      "list",
 		Usage:     "list the disks of all servers, and what takes their space",
 		UsageText: "blockrepl disk list [--copies N] [--tag TAG] [--apart LABEL] [--for VOLUME] [--admin ADDR] [--json]",
-		Description: `Prints a line for each disk, each tag and the cluster. IMAGES, BOOKMARKS, JOURNAL, REMOVED
+		Description: `Prints a line for each disk, each tag and the cluster. IMAGES, SNAPSHOTS, JOURNAL, REMOVED
 (removed volumes and former copies), OTHER and FREE add up to SIZE. PROMISED is the sum of
 the copies' full sizes. LARGEST is the largest volume that "volume create" accepts there.
 Lines below the table name the disks whose journal or snapshots lie elsewhere.
@@ -114,13 +114,13 @@ func diskList(ctx context.Context, c *cli.Context, a *client.Client) error {
 
 func printDisks(w io.Writer, servers []client.ServerStatus, c *client.Capacity) {
 	t := term.NewTable(w)
-	t.Row("DISK", "STATE", "TAGS", "COPIES", "SIZE", "USED", "IMAGES", "BOOKMARKS", "JOURNAL", "REMOVED", "OTHER", "FREE", "PROMISED", "LARGEST")
+	t.Row("DISK", "STATE", "TAGS", "COPIES", "SIZE", "USED", "IMAGES", "SNAPSHOTS", "JOURNAL", "REMOVED", "OTHER", "FREE", "PROMISED", "LARGEST")
 	row := func(s client.DiskSpace, limit float64, largest int64, first ...string) {
 		if s.SizeBytes == 0 {
 			t.Row(append(first, slices.Repeat([]string{"-"}, 10)...)...)
 			return
 		}
-		t.Row(append(first, units.Bytes(s.SizeBytes), usedText(s), units.Bytes(s.ImageBytes), units.Bytes(s.BookmarkBytes), units.Bytes(s.JournalBytes),
+		t.Row(append(first, units.Bytes(s.SizeBytes), usedText(s), units.Bytes(s.ImageBytes), units.Bytes(s.SnapshotBytes), units.Bytes(s.JournalBytes),
 			units.Bytes(s.RemovedBytes), units.Bytes(s.OtherBytes), units.Bytes(s.FreeBytes), promisedText(s, limit), capacity.AtMost(largest))...)
 	}
 	var notes, places []string

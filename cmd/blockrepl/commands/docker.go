@@ -94,7 +94,7 @@ func dockerRelease(c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
 	name := c.Args().First()
-	by, err := docker.Release(ctx, admin, nbd, name, forced(c, "disconnect"), c.Bool("dry-run"))
+	by, err := docker.Release(ctx, admin, nbd, name, c.Bool("disconnect"), c.Bool("dry-run"))
 	switch {
 	case errors.Is(err, docker.ErrConnected):
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("docker release: %s has %s mounted, and is still connected", by, name),

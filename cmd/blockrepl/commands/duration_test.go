@@ -64,7 +64,7 @@ func TestDurationsOmitZeroUnits(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", d, got, want)
 		}
 	}
-	if _, out, _ := runHere(t, "verify", "--help"); !strings.Contains(out, "(default: 24h)") {
+	if _, out, _ := runHere(t, "volume", "scrub", "--help"); !strings.Contains(out, "(default: 24h)") {
 		t.Errorf("the help does not say (default: 24h):\n%s", out)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/urfave/cli/v2"
 )
 
@@ -131,7 +132,7 @@ func (p *eventPrinter) gathered(list []client.StateChange) []client.StateChange 
 	if p.c.Bool("json") {
 		return list
 	}
-	return client.Gather(list)
+	return wording.Gather(list)
 }
 
 func (p *eventPrinter) print(list []client.StateChange) error {

@@ -143,12 +143,14 @@ volume remove old --yes
 volume remove none --yes
 volume remove db --copy a
 backup remove old --yes
+backup remove old --yes --accept-loss
 volume recover db
 volume recover --all
 volume admit db vm1
 volume admit none vm1
 volume resolve db --winner x
 volume resolve db --winner b
+volume resolve db --winner b --accept-loss
 journal drop db $QUARANTINE
 volume promote db --server c
 volume promote far
@@ -253,6 +255,8 @@ dev --size x
 serve --config $TMP/none
 setup --size x --dir $TMP/etc
 join
+disk add $TMP/none --config $TMP/none
+disk replace $TMP/none --config $TMP/none
 attach $TMP/none
 detach
 docker serve x
@@ -267,6 +271,6 @@ var neverAccepted = map[string]string{
 	"attach": "a kernel device", "detach": "a kernel device", "docker serve": "Docker", "docker release": "Docker",
 	"volume import": "a daemon", "server invite": "a daemon with TLS", "cert renew": "a daemon with TLS",
 	"journal move": "a data directory on disk", "journal remove": "a data directory on disk",
-	"disk drain": "disks", "disk undrain": "disks", "disk discard": "disks",
+	"disk drain": "disks", "disk undrain": "disks", "disk discard": "disks", "disk add": "a host", "disk replace": "a host",
 	"web": "a browser", "share serve": "a kernel device",
 }

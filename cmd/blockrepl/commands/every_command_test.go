@@ -376,9 +376,9 @@ func newFacts(before, after string) string {
 var (
 	advisedCommand = regexp.MustCompile("blockrepl ([a-z][^;`\"()|\n]*?)(?:[;`\"()|\n]|[,:.] |  |$)")
 	advisedFlags   = regexp.MustCompile(`\badd ((?:--[a-z-]+ ?)+)(?:[;,\n]|to |if |$)`)
-	// The status leaves these flags out on purpose: copied blindly, they could make a second master. So the command
-	// asks for the flag, and says what it asserts.
-	assertion   = regexp.MustCompile(`--old-master-dead|--accept-loss|--no-majority`)
+	// Advice leaves these flags out on purpose: copied blindly, they could make a second master or corrupt data. So the
+	// command asks for the flag, and says what it asserts.
+	assertion   = regexp.MustCompile(`--old-master-dead|--accept-loss|--no-majority|--clients-stopped`)
 	conditional = regexp.MustCompile(`start it and type|continues if this command ends`)
 	capitalWord = regexp.MustCompile(`\b[A-Z]{2,}\b`)
 )
@@ -419,7 +419,7 @@ func (x *examiner) checkAdvice(from answer) {
 				line += " --dry-run"
 			}
 			got := x.typed(line)
-			if m := assertion.FindString(got.stderr); m != "" && got.status == term.ExitRefused && strings.HasPrefix(line, "volume ") {
+			if m := assertion.FindString(got.stderr); m != "" && got.status == term.ExitRefused && (path[0] == "volume" || path[0] == "share") {
 				got = x.typed(line + " " + m)
 			}
 			depends := i > 0 || conditional.MatchString(text) || from.status == 0 && strings.HasSuffix(from.line, "--dry-run")

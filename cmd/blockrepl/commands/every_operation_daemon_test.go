@@ -79,7 +79,7 @@ type daemonScene struct {
 var importedDisk = bytes.Repeat([]byte{0xeb, 0, 1, 2}, 1<<18)
 
 func newDaemonScene(t *testing.T, newcomer net.Addr) *daemonScene {
-	pki := makePKI(t, "lab", "--server", "a=127.0.0.1")
+	pki := makePKI(t, "lab", "--for-server", "a=127.0.0.1")
 	peers, socket := commandServerWithSocket(t, pki, "lab")
 	d := &daemonScene{T: t, admin: client.New(client.Addr("unix:" + socket)), socket: socket,
 		values: map[string]string{"TMP": t.TempDir(), "PKI": pki, "PEERS": peers, "NEW": newcomer.String(), "ADMIN": "--admin unix:" + socket}}
@@ -117,7 +117,7 @@ func (d *daemonScene) perform(typed bool) (effects []effect) {
 		case (len(e.changes) > 0) != (err == nil && !row.unseen):
 			d.Errorf("%s is %s, and changes %q", row.pattern, outcome, e.changes)
 		case audited != (len(e.entries) > 0), slices.ContainsFunc(e.entries, func(entry client.AuditEntry) bool { return entry.Outcome != outcome }):
-			d.Errorf("%s is %s, and leaves the audit entries %q", row.pattern, outcome, entryTexts(e.entries, true))
+			d.Errorf("%s is %s, and leaves the audit entries %q", row.pattern, outcome, entryTexts(e.entries))
 		}
 		effects = append(effects, e)
 	}
@@ -160,13 +160,15 @@ func (d *daemonScene) typeLine(line string) error {
 	return nil
 }
 
-func (d *daemonScene) post(path string, request any) error {
+func (d *daemonScene) post(path string, request any) error { return d.send("POST "+path, request) }
+
+func (d *daemonScene) send(route string, request any) error {
 	body, err := json.Marshal(request)
 	d.must(err)
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
 		return net.Dial("unix", d.socket)
 	}}
-	resp, err := transport.RoundTrip(bareRequest(d.T, "POST "+path+" "+string(body)))
+	resp, err := transport.RoundTrip(bareRequest(d.T, route+" "+string(body)))
 	d.must(err)
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusOK {
@@ -187,7 +189,7 @@ func (d *daemonScene) importDisk() error {
 	if r.WrittenBytes != size {
 		d.Errorf("the import has written %d bytes, want %d", r.WrittenBytes, size)
 	}
-	return d.post("/v1/volumes/new.partial/rename", client.RenameRequest{To: "new"})
+	return d.send("PATCH /v1/volumes/new.partial", client.VolumeResource{Name: "new"})
 }
 
 // sign returns a new certificate for the server.

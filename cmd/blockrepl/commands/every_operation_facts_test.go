@@ -126,9 +126,9 @@ func (ob *observer) noteVolume(v *client.ClusterVolume) {
 		ob.noteFailure("the token of db", err)
 		ob.note("token of db", fence.Token)
 	}
-	list, err := ob.Operator(0).Bookmarks(ob.T.Context(), v.Name)
+	list, err := ob.Operator(0).Snapshots(ob.T.Context(), v.Name)
 	ob.noteFailure("snapshots of "+v.Name, err)
-	for _, b := range list.Bookmarks {
+	for _, b := range list.Snapshots {
 		ob.values["SEQ_"+v.Name+"_"+b.Name] = fmt.Sprint(b.Seq)
 		if !b.Automatic && b.Schedule == "" { // the clock makes the others
 			ob.note("snapshot "+v.Name+"@"+b.Name, map[string]any{"held": b.Held, "hours left": (b.LeftSeconds + 1800) / 3600})

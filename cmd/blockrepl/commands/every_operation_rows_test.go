@@ -11,10 +11,9 @@ type operationGroup struct {
 
 // operationRow is one use of an operation, written for each way that offers it. observer.expand replaces its variables.
 type operationRow struct {
-	line     string // for the terminal
-	request  string // to the operation's own route; every row has one
-	resource string // a request to an adapter
-	form     string // for the page
+	line    string // for the terminal
+	request string // every row has one
+	form    string // for the page
 
 	before   func(operator) // prepares the cluster
 	refusal  client.Cause   // "" if the operation succeeds
@@ -25,133 +24,106 @@ type operationRow struct {
 
 var operationGroups = []operationGroup{
 	{"snapshots", sceneCalled("healthy"), []operationRow{{
-		line:     "snapshot create far@two --expire 1d",
-		request:  `POST /v1/volumes/far/bookmark {"name":"two","keep_seconds":86400}`,
-		resource: `PUT /v1/volumes/far/snapshots/two {"keep_seconds":86400}`,
-		form:     "do=snapshot&volume=far&name=two&expire=1d",
+		line:    "snapshot create far@two --expire 1d",
+		request: `PUT /v1/volumes/far/snapshots/two {"keep_seconds":86400}`,
+		form:    "do=snapshot&volume=far&name=two&expire=1d",
 	}, {
-		line:     "snapshot create db@kept",
-		request:  `POST /v1/volumes/db/bookmark {"name":"kept"}`,
-		resource: `PUT /v1/volumes/db/snapshots/kept {}`,
-		form:     "do=snapshot&volume=db&name=kept",
-		refusal:  client.CauseExists,
+		line:    "snapshot create db@kept",
+		request: `PUT /v1/volumes/db/snapshots/kept {}`,
+		form:    "do=snapshot&volume=db&name=kept",
+		refusal: client.CauseExists,
 	}, {
-		line:     "snapshot hold far@one",
-		request:  `POST /v1/volumes/far/bookmark {"name":"one","existing":true,"hold":true}`,
-		resource: `PATCH /v1/volumes/far/snapshots/one {"held":true}`,
-		form:     "do=hold&volume=far&snapshot=one",
+		line:    "snapshot hold far@one",
+		request: `PATCH /v1/volumes/far/snapshots/one {"held":true}`,
+		form:    "do=hold&volume=far&snapshot=one",
 	}, {
-		line:     "snapshot remove far@one",
-		request:  `POST /v1/volumes/far/bookmark {"name":"one","remove":true,"unless_held":true}`,
-		resource: `DELETE /v1/volumes/far/snapshots/one`,
-		form:     "do=remove-snapshot&volume=far&snapshot=one",
-		refusal:  client.CauseHeld,
+		line:    "snapshot remove far@one",
+		request: `DELETE /v1/volumes/far/snapshots/one`,
+		form:    "do=remove-snapshot&volume=far&snapshot=one",
+		refusal: client.CauseHeld,
 	}, {
-		line:     "snapshot release far@one",
-		request:  `POST /v1/volumes/far/bookmark {"name":"one","existing":true}`,
-		resource: `PATCH /v1/volumes/far/snapshots/one {"held":false}`,
-		form:     "do=release&volume=far&snapshot=one",
+		line:    "snapshot release far@one",
+		request: `PATCH /v1/volumes/far/snapshots/one {"held":false}`,
+		form:    "do=release&volume=far&snapshot=one",
 	}, {
-		line:     "snapshot remove far@one",
-		request:  `POST /v1/volumes/far/bookmark {"name":"one","remove":true,"unless_held":true}`,
-		resource: `DELETE /v1/volumes/far/snapshots/one`,
-		form:     "do=remove-snapshot&volume=far&snapshot=one",
+		line:    "snapshot remove far@one",
+		request: `DELETE /v1/volumes/far/snapshots/one`,
+		form:    "do=remove-snapshot&volume=far&snapshot=one",
 	}, {
-		line:     "snapshot hold db@none",
-		request:  `POST /v1/volumes/db/bookmark {"name":"none","existing":true,"hold":true}`,
-		resource: `PATCH /v1/volumes/db/snapshots/none {"held":true}`,
-		form:     "do=hold&volume=db&snapshot=none",
-		refusal:  client.CauseNotFound,
+		line:    "snapshot hold db@none",
+		request: `PATCH /v1/volumes/db/snapshots/none {"held":true}`,
+		form:    "do=hold&volume=db&snapshot=none",
+		refusal: client.CauseNotFound,
 	}, {
 		line:    "snapshot create db@both own@both",
 		request: `POST /v1/bookmarks {"volumes":["db","own"],"name":"both"}`,
 	}, {
 		line:    "snapshot remove db@both own@both",
-		request: `POST /v1/bookmarks {"volumes":["db","own"],"name":"both","remove":true,"unless_held":true}`,
+		request: `POST /v1/bookmarks {"volumes":["db","own"],"name":"both","remove":true}`,
 	}, {
-		line:     "snapshot rollback db@one --yes",
-		request:  `POST /v1/volumes/db/rollback {"to":"one"}`,
-		resource: `POST /v1/volumes/db/rollbacks {"to":"one"}`,
-		form:     "do=rollback&volume=db&at=one",
-		before:   func(o operator) { (&stage{operator: o}).write(1, "db") },
+		line:    "snapshot rollback db@one --yes",
+		request: `POST /v1/volumes/db/rollbacks {"to":"one"}`,
+		form:    "do=rollback&volume=db&at=one",
+		before:  func(o operator) { (&stage{operator: o}).write(1, "db") },
 	}, {
-		line:     "snapshot rollback db@none --yes",
-		request:  `POST /v1/volumes/db/rollback {"to":"none"}`,
-		resource: `POST /v1/volumes/db/rollbacks {"to":"none"}`,
-		form:     "do=rollback&volume=db&at=none",
-		refusal:  client.CauseInvalid,
+		line:    "snapshot rollback db@none --yes",
+		request: `POST /v1/volumes/db/rollbacks {"to":"none"}`,
+		form:    "do=rollback&volume=db&at=none",
+		refusal: client.CauseInvalid,
 	}, {
-		line:     "volume clone db@one twin --servers a,b",
-		request:  `POST /v1/volumes/db/clone?wait&replace {"at":"one","to":"twin","servers":["a","b"]}`,
-		resource: `POST /v1/volumes/db/clones {"at":"one","to":"twin","servers":["a","b"]}`,
-		form:     "do=clone&volume=db&at=one&name=twin&servers=a,b",
+		line:    "volume clone db@one twin --servers a,b",
+		request: `POST /v1/volumes/db/clones {"at":"one","to":"twin","servers":["a","b"]}`,
+		form:    "do=clone&volume=db&at=one&name=twin&servers=a,b",
 	}, {
-		line:     "volume clone db@one own",
-		request:  `POST /v1/volumes/db/clone?wait&replace {"at":"one","to":"own"}`,
-		resource: `POST /v1/volumes/db/clones {"at":"one","to":"own"}`,
-		form:     "do=clone&volume=db&at=one&name=own",
-		refusal:  client.CauseExists,
+		line:    "volume clone db@one own",
+		request: `POST /v1/volumes/db/clones {"at":"one","to":"own"}`,
+		form:    "do=clone&volume=db&at=one&name=own",
+		refusal: client.CauseExists,
 	}, {
 		line:    "volume clone db@one named --servers a,b --server b",
-		request: `POST /v1/servers/b/volumes/db/clone?wait&replace {"at":"one","to":"named","servers":["a","b"]}`,
-	}, {
-		request: `POST /v1/volumes/db/whole-clone {"at":"one","to":"whole","servers":["a"]}`,
-	}, {
-		request: `POST /v1/volumes/filled.partial/fill {"source":"db","seq":$SEQ_db_one,"servers":["a"]}`,
-		before: func(o operator) {
-			o.Must(o.Operator(0).Create(o.T.Context(), "filled.partial", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}))
-		},
+		request: `POST /v1/servers/b/volumes/db/clones?wait {"at":"one","to":"named","servers":["a","b"]}`,
 	}}},
 
 	{"volumes", sceneCalled("healthy"), []operationRow{{
-		line:     "volume create new 1MiB --servers a,d",
-		request:  `POST /v1/volumes/new/create {"size_bytes":1048576,"servers":["a","d"]}`,
-		resource: `PUT /v1/volumes/new {"size_bytes":1048576,"servers":["a","d"]}`,
-		form:     "do=create&name=new&size=1MiB&servers=a,d",
+		line:    "volume create new 1MiB --servers a,d",
+		request: `PUT /v1/volumes/new {"size_bytes":1048576,"servers":["a","d"]}`,
+		form:    "do=create&name=new&size=1MiB&servers=a,d",
 	}, {
-		line:     "volume create db 2MiB",
-		request:  `POST /v1/volumes/db/create {"size_bytes":2097152}`,
-		resource: `PUT /v1/volumes/db {"size_bytes":2097152}`,
-		form:     "do=create&name=db&size=2MiB",
-		refusal:  client.CauseExists,
+		line:    "volume create db 2MiB",
+		request: `PUT /v1/volumes/db {"size_bytes":2097152}`,
+		form:    "do=create&name=db&size=2MiB",
+		refusal: client.CauseExists,
 	}, {
 		line:    "volume init new --from $TMP/disk.raw",
 		request: `POST /v1/volumes/new/init {"content":"copy","from":"$TMP/disk.raw"}`,
 	}, {
-		line:     "volume resize far 2MiB",
-		request:  `POST /v1/volumes/far/resize {"size_bytes":2097152}`,
-		resource: `PATCH /v1/volumes/far {"size_bytes":2097152}`,
-		form:     "do=grow&volume=far&size=2MiB",
+		line:    "volume resize far 2MiB",
+		request: `PATCH /v1/volumes/far {"size_bytes":2097152}`,
+		form:    "do=grow&volume=far&size=2MiB",
 	}, {
-		line:     "volume resize far 1MiB",
-		request:  `POST /v1/volumes/far/resize {"size_bytes":1048576}`,
-		resource: `PATCH /v1/volumes/far {"size_bytes":1048576}`,
-		form:     "do=grow&volume=far&size=1MiB",
-		refusal:  client.CauseCannotShrink,
+		line:    "volume resize far 1MiB",
+		request: `PATCH /v1/volumes/far {"size_bytes":1048576}`,
+		form:    "do=grow&volume=far&size=1MiB",
+		refusal: client.CauseCannotShrink,
 	}, {
-		line:     "volume set far label=x",
-		request:  `POST /v1/volumes/far/set {"label":"x"}`,
-		resource: `PATCH /v1/volumes/far {"label":"x"}`,
-		form:     "do=set&volume=far&label=x",
+		line:    "volume set far label=x",
+		request: `PATCH /v1/volumes/far {"label":"x"}`,
+		form:    "do=set&volume=far&label=x",
 	}, {
-		line:     "volume set db iops=2000",
-		request:  `POST /v1/volumes/db/set {"iops":2000}`,
-		resource: `PATCH /v1/volumes/db {"iops":2000}`,
-		form:     "do=limit&volume=db&iops=2000",
+		line:    "volume set db iops=2000",
+		request: `PATCH /v1/volumes/db {"iops":2000}`,
+		form:    "do=limit&volume=db&iops=2000",
 	}, {
-		line:     "volume rename own mine",
-		request:  `POST /v1/volumes/own/rename {"to":"mine"}`,
-		resource: `PATCH /v1/volumes/own {"name":"mine"}`,
+		line:    "volume rename own mine",
+		request: `PATCH /v1/volumes/own {"name":"mine"}`,
 	}, {
-		line:     "volume rename db far",
-		request:  `POST /v1/volumes/db/rename {"to":"far"}`,
-		resource: `PATCH /v1/volumes/db {"name":"far"}`,
-		refusal:  client.CauseExists,
+		line:    "volume rename db far",
+		request: `PATCH /v1/volumes/db {"name":"far"}`,
+		refusal: client.CauseExists,
 	}, {
-		line:     "volume remove far --yes",
-		request:  `POST /v1/volumes/far/remove {}`,
-		resource: `DELETE /v1/volumes/far`,
-		form:     "do=remove&volume=far",
+		line:    "volume remove far --yes",
+		request: `DELETE /v1/volumes/far`,
+		form:    "do=remove&volume=far",
 	}, {
 		line:     "volume undelete old",
 		request:  `POST /v1/volumes/old/restore {}`,
@@ -163,23 +135,22 @@ var operationGroups = []operationGroup{
 		form:    "do=undelete&removed=none",
 		refusal: client.CauseNotFound,
 	}, {
-		line:     "volume remove db --yes",
-		request:  `POST /v1/volumes/db/remove {}`,
-		resource: `DELETE /v1/volumes/db?accept_loss=true`,
-		form:     "do=remove&volume=db",
-		before:   func(o operator) { o.ConnectTo(0, "db").Write(0, []byte("in use")) },
-		refusal:  client.CauseInUse,
+		line:    "volume remove db --yes",
+		request: `DELETE /v1/volumes/db`,
+		form:    "do=remove&volume=db",
+		before:  func(o operator) { o.ConnectTo(0, "db").Write(0, []byte("in use")) },
+		refusal: client.CauseInUse,
 	}, {
 		request: `POST /v1/volumes/db/fence {"client":"client","token":7}`,
 	}, {
 		line:    "volume admit db client",
 		request: `POST /v1/volumes/db/admit {"client":"client"}`,
+		form:    "do=admit&volume=db&client=client",
 		unseen:  true,
 	}, {
-		line:     "volume set pair snapshots=daily:7",
-		request:  `POST /v1/volumes/pair/set {"bookmarks":"daily:7"}`,
-		resource: `PATCH /v1/volumes/pair {"bookmarks":"daily:7"}`,
-		form:     "do=schedule&volume=pair&snapshots=daily:7",
+		line:    "volume set pair snapshots=daily:7",
+		request: `PATCH /v1/volumes/pair {"bookmarks":"daily:7"}`,
+		form:    "do=schedule&volume=pair&snapshots=daily:7",
 	}}},
 
 	{"copies", sceneCalled("healthy"), []operationRow{{
@@ -198,10 +169,9 @@ var operationGroups = []operationGroup{
 		request: `POST /v1/volumes/pair/member {"server":"a"}`,
 		refusal: client.CauseNeedsOverride,
 	}, {
-		line:     "volume promote db --server c",
-		request:  `POST /v1/servers/c/volumes/db/promote {}`,
-		resource: `POST /v1/volumes/db/promotions?server=c {}`,
-		form:     "do=promote&volume=db&server=c",
+		line:    "volume promote db --server c",
+		request: `POST /v1/volumes/db/promotions?server=c {}`,
+		form:    "do=promote&volume=db&server=c",
 	}, {
 		line:    "server balance",
 		request: `POST /v1/balance {}`,
@@ -256,10 +226,9 @@ var operationGroups = []operationGroup{
 		request: `POST /v1/retire {"server":"c"}`,
 		refusal: client.CauseInUse,
 	}, {
-		line:     "server heal c",
-		request:  `POST /v1/heal {"servers":["c"]}`,
-		resource: `POST /v1/heals {"servers":["c"]}`,
-		refusal:  client.CauseState,
+		line:    "server heal c",
+		request: `POST /v1/heals {"servers":["c"]}`,
+		refusal: client.CauseState,
 	}, {
 		line:    "server drain c --no-wait",
 		request: `POST /v1/drain {"server":"c"}`,
@@ -267,10 +236,9 @@ var operationGroups = []operationGroup{
 		before:  func(o operator) { o.Kill(2) },
 		refusal: client.CauseUnavailable,
 	}, {
-		line:     "server heal c --all-volumes --no-wait",
-		request:  `POST /v1/heal {"servers":["c"],"all_volumes":true}`,
-		resource: `POST /v1/heals {"servers":["c"],"all_volumes":true}`,
-		slow:     true,
+		line:    "server heal c --all-volumes --no-wait",
+		request: `POST /v1/heals {"servers":["c"],"all_volumes":true}`,
+		slow:    true,
 	}, {
 		line:    "server retire c",
 		request: `POST /v1/retire {"server":"c"}`,
@@ -284,23 +252,21 @@ var operationGroups = []operationGroup{
 	}}},
 
 	{"minority", sceneCalled("the majority is lost"), []operationRow{{
-		line:     "volume promote pair",
-		request:  `POST /v1/volumes/pair/promote {}`,
-		resource: `POST /v1/volumes/pair/promotions {}`,
-		form:     "do=promote&volume=pair&server=a",
-		refusal:  client.CauseNeedsOverride,
+		line:    "volume promote pair",
+		request: `POST /v1/volumes/pair/promotions {}`,
+		form:    "do=promote&volume=pair&server=a",
+		refusal: client.CauseNeedsOverride,
 	}, {
-		line:     "volume promote pair --old-master-dead",
-		request:  `POST /v1/volumes/pair/promote {"old_master_dead":true}`,
-		resource: `POST /v1/volumes/pair/promotions {"old_master_dead":true}`,
-		form:     "do=promote&volume=pair&server=a&old-master-dead=on",
+		line:    "volume promote pair --server a --old-master-dead",
+		request: `POST /v1/volumes/pair/promotions?server=a {"old_master_dead":true}`,
+		form:    "do=promote&volume=pair&server=a&old-master-dead=on",
 	}, {
 		line:    "volume member exclude db b",
 		request: `POST /v1/volumes/db/forget {"server":"b"}`,
 		refusal: client.CauseNeedsOverride,
 	}, {
 		line:    "volume member exclude db b --no-majority",
-		request: `POST /v1/volumes/db/forget {"server":"b","force":true}`,
+		request: `POST /v1/volumes/db/forget {"server":"b","no_majority":true}`,
 	}}},
 
 	{"split brain", scene{"split brain with a client", 4, (*stage).splitWithClient}, []operationRow{{
@@ -309,7 +275,7 @@ var operationGroups = []operationGroup{
 		refusal: client.CauseInUse,
 	}, {
 		line:    "volume resolve db --winner b --disconnect",
-		request: `POST /v1/volumes/db/resolve {"keep":"b","force":true}`,
+		request: `POST /v1/volumes/db/resolve {"keep":"b","disconnect":true}`,
 		slow:    true, anywhere: true,
 	}, {
 		line:    "journal drop db $QUARANTINE",
@@ -340,10 +306,9 @@ var operationGroups = []operationGroup{
 	}}},
 
 	{"backups", sceneCalled("healthy"), []operationRow{{
-		line:     "backup drill db",
-		request:  `POST /v1/volumes/db/drill {}`,
-		resource: `POST /v1/volumes/db/drills {}`,
-		unseen:   true,
+		line:    "backup drill db",
+		request: `POST /v1/volumes/db/drills {}`,
+		unseen:  true,
 	}, {
 		line:    "backup restore back --source db --servers a",
 		request: `POST /v1/volumes/back/restore-backup {"source":"db","options":{"servers":"a"}}`,
@@ -368,37 +333,32 @@ var operationGroups = []operationGroup{
 		request: `POST /v1/archive/restores/cancel {"jobs":["none"]}`,
 		refusal: client.CauseNotFound,
 	}, {
-		line:    "backup remove old --yes",
-		request: `POST /v1/archive/remove {"volume":"$BACKUP_old"}`,
+		line:    "backup remove old --yes --accept-loss",
+		request: `POST /v1/archive/remove {"volume":"$BACKUP_old","accept_loss":true}`,
 	}}},
 
 	{"standbys", sceneCalled("second site"), []operationRow{{
 		line:     "backup activate db",
-		request:  `POST /v1/archive/activate {"volumes":["db"]}`,
-		resource: `POST /v1/archive/activations {"volumes":["db"]}`,
+		request:  `POST /v1/archive/activations {"volumes":["db"]}`,
 		form:     "do=activate&volume=db",
 		anywhere: true,
 	}, {
-		line:     "backup follow $ARCHIVE far pair",
-		request:  `POST /v1/archive/follow {"url":"$ARCHIVE","patterns":["far","pair"]}`,
-		resource: `POST /v1/archive/follows {"url":"$ARCHIVE","patterns":["far","pair"]}`,
-		slow:     true, anywhere: true,
+		line:    "backup follow $ARCHIVE far pair",
+		request: `POST /v1/archive/follows {"url":"$ARCHIVE","patterns":["far","pair"]}`,
+		slow:    true, anywhere: true,
 	}, {
 		line:     "backup activate --all",
-		request:  `POST /v1/archive/activate {"all":true}`,
-		resource: `POST /v1/archive/activations {"all":true}`,
+		request:  `POST /v1/archive/activations {"all":true}`,
 		form:     "do=activate-all",
 		anywhere: true,
 	}}},
 
 	{"settings", sceneCalled("healthy"), []operationRow{{
-		line:     "share create db --iscsi --address 10.0.0.201/24 --initiator iqn.2026-01.com.example:a",
-		request:  `POST /v1/volumes/db/share/create {"kind":"iscsi","address":"10.0.0.201/24","initiators":["iqn.2026-01.com.example:a"]}`,
-		resource: `PUT /v1/volumes/db/share {"kind":"iscsi","address":"10.0.0.201/24","initiators":["iqn.2026-01.com.example:a"]}`,
+		line:    "share create db --iscsi --address 10.0.0.201/24 --initiator iqn.2026-01.com.example:a",
+		request: `PUT /v1/volumes/db/share?exists_ok=true {"kind":"iscsi","address":"10.0.0.201/24","initiators":["iqn.2026-01.com.example:a"]}`,
 	}, {
-		line:     "share set db --initiator iqn.2026-01.com.example:b",
-		request:  `POST /v1/volumes/db/share/set {"initiators":["iqn.2026-01.com.example:b"]}`,
-		resource: `PATCH /v1/volumes/db/share {"initiators":["iqn.2026-01.com.example:b"]}`,
+		line:    "share set db --initiator iqn.2026-01.com.example:b",
+		request: `PATCH /v1/volumes/db/share {"initiators":["iqn.2026-01.com.example:b"]}`,
 	}, {
 		line:    "share move db b",
 		request: `POST /v1/volumes/db/share/move {"to":"b"}`,
@@ -409,62 +369,50 @@ var operationGroups = []operationGroup{
 		line:    "share start db",
 		request: `POST /v1/volumes/db/share/start {}`,
 	}, {
-		line:     "volume remove db --yes",
-		request:  `POST /v1/volumes/db/remove {}`,
-		resource: `DELETE /v1/volumes/db?accept_loss=true`,
-		refusal:  client.CauseInUse,
+		line:    "volume remove db --yes",
+		request: `DELETE /v1/volumes/db`,
+		refusal: client.CauseInUse,
 	}, {
-		line:     "share remove db",
-		request:  `POST /v1/volumes/db/share/remove {}`,
-		resource: `DELETE /v1/volumes/db/share`,
+		line:    "share remove db",
+		request: `DELETE /v1/volumes/db/share`,
 	}, {
-		line:     "share remove db",
-		request:  `POST /v1/volumes/db/share/remove {}`,
-		resource: `DELETE /v1/volumes/db/share`,
-		refusal:  client.CauseNotFound,
+		line:    "share remove db",
+		request: `DELETE /v1/volumes/db/share`,
+		refusal: client.CauseNotFound,
 	}, {
 		request: `POST /v1/volumes/claim/share/nodes {"add":"n0"}`,
 		before:  func(o operator) { o.do("volume create claim 512MiB --servers a,b,c", 0, "") },
 	}, {
 		request: `POST /v1/volumes/claim/share/nodes {"remove":"n0"}`,
 	}, {
-		line:     "project create shop --volumes db --quota 1MiB",
-		request:  `POST /v1/projects/shop/create {"patterns":["db"],"size_bytes":1048576}`,
-		resource: `PUT /v1/projects/shop {"patterns":["db"],"quota":{"size_bytes":1048576}}`,
+		line:    "project create shop --volumes db --quota 1MiB",
+		request: `PUT /v1/projects/shop {"patterns":["db"],"quota":{"size_bytes":1048576}}`,
 	}, {
-		line:     "project create shop --volumes far",
-		request:  `POST /v1/projects/shop/create {"patterns":["far"]}`,
-		resource: `PUT /v1/projects/shop {"patterns":["far"]}`,
-		refusal:  client.CauseExists,
+		line:    "project create shop --volumes far",
+		request: `PUT /v1/projects/shop {"patterns":["far"]}`,
+		refusal: client.CauseExists,
 	}, {
-		line:     "volume resize db 2MiB",
-		request:  `POST /v1/volumes/db/resize {"size_bytes":2097152}`,
-		resource: `PATCH /v1/volumes/db {"size_bytes":2097152}`,
-		refusal:  client.CauseOverQuota,
+		line:    "volume resize db 2MiB",
+		request: `PATCH /v1/volumes/db {"size_bytes":2097152}`,
+		refusal: client.CauseOverQuota,
 	}, {
-		line:     "project set shop --max-volumes 3",
-		request:  `POST /v1/projects/shop/set {"volumes":3}`,
-		resource: `PATCH /v1/projects/shop {"quota":{"volumes":3}}`,
+		line:    "project set shop --max-volumes 3",
+		request: `PATCH /v1/projects/shop {"quota":{"volumes":3}}`,
 	}, {
-		line:     "project set none --max-volumes 3",
-		request:  `POST /v1/projects/none/set {"volumes":3}`,
-		resource: `PATCH /v1/projects/none {"quota":{"volumes":3}}`,
-		refusal:  client.CauseNotFound,
+		line:    "project set none --max-volumes 3",
+		request: `PATCH /v1/projects/none {"quota":{"volumes":3}}`,
+		refusal: client.CauseNotFound,
 	}, {
-		line:     "project remove shop --keep-volumes",
-		request:  `POST /v1/projects/shop/remove {"keep_volumes":true}`,
-		resource: `DELETE /v1/projects/shop?keep_volumes`,
+		line:    "project remove shop --keep-volumes",
+		request: `DELETE /v1/projects/shop?keep_volumes`,
 	}, {
-		line:     "backup archive set file:///memory --yes",
-		request:  `POST /v1/archive/setting {"values":{"url":"file:///memory"}}`,
-		resource: `PUT /v1/archive/setting?accept_consequences {"values":{"url":"file:///memory"}}`,
+		line:    "backup archive set file:///memory --yes",
+		request: `PUT /v1/archive/setting?accept_consequences {"values":{"url":"file:///memory"}}`,
 	}, {
-		line:     "backup archive set keep_bases=3 --yes",
-		request:  `POST /v1/archive/setting {"values":{"keep_bases":"3"}}`,
-		resource: `PATCH /v1/archive/setting?accept_consequences {"values":{"keep_bases":"3"}}`,
+		line:    "backup archive set keep_bases=3 --yes",
+		request: `PATCH /v1/archive/setting?accept_consequences {"values":{"keep_bases":"3"}}`,
 	}, {
-		line:     "backup archive clear --yes",
-		request:  `POST /v1/archive/setting {"clear":true}`,
-		resource: `DELETE /v1/archive/setting?accept_consequences`,
+		line:    "backup archive clear --yes",
+		request: `DELETE /v1/archive/setting?accept_consequences`,
 	}}},
 }

@@ -30,9 +30,7 @@ func createScratchVolume(o operator) {
 // reinstallWithDisks replaces the cluster by three servers with a disk each. Server c has lost its data directory, and
 // finds the only images of two volumes. The operator has given up one of them.
 func (s *stage) reinstallWithDisks() {
-	for i := range s.Servers {
-		s.Kill(i)
-	}
+	s.KillAll()
 	const mount = "/mnt/d0"
 	racks := map[string]*diskstest.Rack{}
 	for _, id := range []string{"a", "b", "c"} {
@@ -57,5 +55,5 @@ func (s *stage) reinstallWithDisks() {
 	installation = "/second"
 	s.Start(2)
 	s.settle()
-	s.Must(s.Operator(0).Remove(s.T.Context(), "junk", client.RemoveRequest{Force: true}))
+	s.Must(s.Operator(0).Remove(s.T.Context(), "junk", client.RemoveRequest{Disconnect: true, NoMajority: true}))
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/plugs"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 // TestEveryOperationIsTheSameEveryWay performs the rows of every_operation_rows_test.go in one cluster for each way. Each
@@ -35,7 +36,7 @@ func TestEveryOperationIsTheSameEveryWay(t *testing.T) {
 			}
 			t.Parallel()
 			want := group.perform(t, byRequest)
-			for _, w := range []way{byTerminal, byResource, byPage} {
+			for _, w := range []way{byTerminal, byPage} {
 				if !slices.ContainsFunc(group.rows, w.offers) {
 					continue
 				}
@@ -60,16 +61,14 @@ func TestEveryOperationHasARow(t *testing.T) {
 			}
 			form, _, _ := strings.Cut(row.form, "&")
 			succeeds[form] = true
-			for _, text := range []string{row.request, cmp.Or(row.resource, row.request)} {
-				succeeds[declarationOf(t, bareRequest(t, text)).Pattern] = true
-			}
+			succeeds[declarationOf(t, bareRequest(t, row.request)).Pattern] = true
 		}
 	}
 	for _, row := range daemonRows {
 		succeeds[row.pattern] = succeeds[row.pattern] || row.refusal == ""
 	}
 	for _, rt := range declaredRoutes() {
-		if rt.Changes && !succeeds[rt.Pattern] {
+		if rt.Changes && !rt.Former && !succeeds[rt.Pattern] {
 			t.Errorf("%s (%s) has no row that succeeds: add one to operationGroups", rt.Name, rt.Pattern)
 		}
 	}
@@ -93,7 +92,6 @@ type way struct {
 
 var (
 	byRequest  = way{"request", func(r operationRow) string { return r.request }, (*examiner).sendRequest}
-	byResource = way{"resource", func(r operationRow) string { return r.resource }, (*examiner).sendRequest}
 	byTerminal = way{"terminal", func(r operationRow) string { return r.line }, (*examiner).typeLine}
 	byPage     = way{"page", func(r operationRow) string { return r.form }, (*examiner).submitForm}
 )
@@ -105,7 +103,6 @@ type effect struct {
 	failure   *client.CommandError
 	wordsOnly bool // the page shows no code and no cause
 	previewed bool // the page's dry run was refused, and dry runs are not audited
-	adapted   bool // an adapter may refuse by itself, with its own words and arguments
 
 	changes map[string]string // the new values of facts
 	entries []client.AuditEntry
@@ -169,7 +166,7 @@ func (row operationRow) check(e effect) string {
 		return fmt.Sprintf("is refused, but changes %q", e.changes)
 	case e.previewed != (len(e.entries) == 0),
 		slices.ContainsFunc(e.entries, func(entry client.AuditEntry) bool { return entry.Outcome != outcome }):
-		return fmt.Sprintf("leaves the audit entries %q (refusal: %q, in the preview: %t)", entryTexts(e.entries, true), row.refusal, e.previewed)
+		return fmt.Sprintf("leaves the audit entries %q (refusal: %q, in the preview: %t)", entryTexts(e.entries), row.refusal, e.previewed)
 	}
 	return ""
 }
@@ -181,30 +178,33 @@ func (e effect) differencesFrom(want effect) (list []string) {
 	for _, fact := range slices.Sorted(maps.Keys(changedFacts(want.changes, e.changes))) {
 		differ("the fact `"+fact+"`", cmp.Or(e.changes[fact], "(unchanged)"), cmp.Or(want.changes[fact], "(unchanged)"))
 	}
-	ownWords := e.adapted && e.failure != nil
 	if e.failure != nil && want.failure != nil {
 		if !e.wordsOnly && e.failure.Code != want.failure.Code {
 			differ("the refusal's code", e.failure.Code, want.failure.Code)
 		}
-		if !ownWords && !strings.Contains(withoutChance(e.failure.Error()), withoutChance(want.failure.Text)) {
-			differ("the refusal's text", e.failure.Error(), want.failure.Text)
+		got, text := e.failure.Error(), want.failure.Text
+		if e.wordsOnly { // the page names its own fields in the advice that follows the cause, and gives sizes a unit
+			text, _, _ = strings.Cut(strings.ReplaceAll(text, "2097152 bytes", "2 MiB"), "; ")
+		}
+		if !strings.Contains(withoutChance(got), withoutChance(text)) {
+			differ("the refusal's text", got, text)
 		}
 	}
-	if got, want := entryTexts(e.entries, !ownWords), entryTexts(want.entries, !ownWords); !e.previewed && !slices.Equal(got, want) {
+	if got, want := entryTexts(e.entries), entryTexts(want.entries); !e.previewed && !slices.Equal(got, want) {
 		differ("the audit trail", got, want)
 	}
 	return list
 }
 
-// incidentalArguments may differ between the ways. Two tie a command to the dry run before it, and two make the released
-// route of a clone do what the newer one always does.
-var incidentalArguments = []string{"to_seq", "if_version", "wait", "replace"}
+// incidentalArguments may differ between the ways. Three tie a command to the dry run before it, and one lets a PATCH
+// create the archive setting.
+var incidentalArguments = []string{"at_seq", "to_seq", "version", "missing_ok"}
 
-func entryTexts(entries []client.AuditEntry, withArguments bool) (texts []string) {
+func entryTexts(entries []client.AuditEntry) (texts []string) {
 	for _, e := range entries {
 		e.Args = maps.Clone(e.Args)
-		maps.DeleteFunc(e.Args, func(name, _ string) bool { return !withArguments || slices.Contains(incidentalArguments, name) })
-		texts = append(texts, withoutChance(fmt.Sprintf("%s at %s, project=%s: %s: %s %s", e.Actor.Name, e.Server, e.Project, e.Summary(), e.Outcome, e.Code)))
+		maps.DeleteFunc(e.Args, func(name, _ string) bool { return slices.Contains(incidentalArguments, name) })
+		texts = append(texts, withoutChance(fmt.Sprintf("%s at %s, project=%s: %s: %s %s", e.Actor.Name, e.Server, e.Project, wording.AuditSummary(e), e.Outcome, e.Code)))
 	}
 	return texts
 }
@@ -270,15 +270,17 @@ func (x *examiner) exchange(r *http.Request) (status int, location string, body 
 func (x *examiner) sendRequest(text string) effect {
 	r := bareRequest(x.T, text)
 	route := declarationOf(x.T, r)
-	e := effect{adapted: route.Adapter}
+	var e effect
 	status, _, body := x.exchange(r)
 	var err error
-	if status == http.StatusOK { // some released routes put a failure into their report
+	if status == http.StatusOK {
 		report := reflect.New(route.Answer)
 		err = json.Unmarshal(finalJSON(body), report.Interface())
-		e.failure = operation.FailureIn(report.Elem().Interface(), false)
-		if e.failure != nil && route.Adapter {
-			x.T.Errorf("`%s` answers a failure with status 200: %v", text, e.failure)
+		if restore, ok := report.Interface().(*client.RestoreUpdate); ok { // a stream fails in its last line
+			e.failure = restore.Failure
+		}
+		if failure := operation.FailureIn(report.Elem().Interface(), false); failure != nil {
+			x.T.Errorf("`%s` answers a failure with status 200: %v", text, failure)
 		}
 	} else {
 		err = json.Unmarshal(body, &e.failure)

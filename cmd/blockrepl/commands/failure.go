@@ -35,11 +35,9 @@ func (in *invocation) report(err error) int {
 	}
 	f := asFailure(err)
 	for _, line := range f.Lines() {
-		fmt.Fprintln(in.Stderr, "blockrepl: "+in.inTypedSpelling(line))
+		fmt.Fprintln(in.Stderr, "blockrepl: "+line)
 	}
-	// Print no JSON error for a command in the spelling of 0.3.0. Scripts written for that release read the message,
-	// and would take the first JSON that they see for the report.
-	if in.wantsJSON() && !in.oldSpelling {
+	if in.wantsJSON() {
 		_ = term.PrintJSONLine(in.Stderr, errorReportOf(err, f)) // there is nowhere left to report a failure
 	}
 	return f.Code

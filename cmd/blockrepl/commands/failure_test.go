@@ -10,8 +10,11 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/volumeops"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // These tests cover failures after a change, which were reported as having no effect.
@@ -73,11 +76,9 @@ func ledByA(volumes ...string) client.ClusterStatus {
 }
 
 func TestBalanceIsIncompleteAfterAMove(t *testing.T) {
-	st, moved := ledByA("v0", "v1", "v2", "v3"), client.PromoteReport{Allowed: true, Graceful: true}
+	st := ledByA("v0", "v1", "v2", "v3")
 	replies{"status": {st}, "balance": {client.BalanceReport{}, refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeIncomplete, "not now")
-	noRoute := &client.CommandError{Text: "404 page not found"} // as from release 0.5.0
-	replies{"status": {st}, "balance": {noRoute}, "promote": {refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeRefused, "not now")
-	replies{"status": {st}, "balance": {noRoute}, "promote": {moved, moved, refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeIncomplete, "not now")
+	replies{"status": {st}, "balance": {refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeRefused, "not now")
 
 	const line = "server balance --move-copies"
 	plan, none := client.MoveReport{Moves: []client.CopyMove{{Volume: "v0", From: "a", To: "c"}}}, client.MoveReport{}
@@ -95,19 +96,19 @@ func TestDrainIsIncompleteAfterItsOrder(t *testing.T) {
 }
 
 func TestHealIsIncompleteAfterItsOrder(t *testing.T) {
-	replies{"heal": {client.HealReport{Servers: []string{"b"}, Silent: []string{"c"}}}}.wantFailure(t, "server heal", term.ExitRefused, client.CodeIncomplete, "did not reach")
-	replies{"heal": {client.HealReport{Servers: []string{"b"}}}, "moves": {client.MoveReport{}}, "status": {ledByA("v0")}}.
+	replies{"heals": {client.HealReport{Servers: []string{"b"}, Silent: []string{"c"}}}}.wantFailure(t, "server heal", term.ExitRefused, client.CodeIncomplete, "did not reach")
+	replies{"heals": {client.HealReport{Servers: []string{"b"}}}, "moves": {client.MoveReport{}}, "status": {ledByA("v0")}}.
 		wantFailure(t, "server heal", term.ExitRefused, client.CodeIncomplete, "did not heal")
 }
 
 func TestActivateAndFollowAreIncompleteAfterAChange(t *testing.T) {
 	activated := func(v client.Activation) replies {
-		return replies{"activate": {client.ActivateReport{Volumes: []client.Activation{v, {Failure: "no master"}}}}}
+		return replies{"activations": {client.ActivateReport{Volumes: []client.Activation{v, {Failure: "no master"}}}}}
 	}
 	activated(client.Activation{}).wantFailure(t, "backup activate --all", term.ExitError, client.CodeIncomplete, "cannot be activated")
 	activated(client.Activation{}).wantFailure(t, "backup activate --all --dry-run", term.ExitRefused, "", "")
 	activated(client.Activation{Already: true}).wantFailure(t, "backup activate --all", term.ExitRefused, "", "")
-	replies{"follow": {client.FollowReport{Volumes: []client.FollowedVolume{{Failure: "no space"}}}}}.
+	replies{"follows": {client.FollowReport{Volumes: []client.FollowedVolume{{Failure: "no space"}}}}}.
 		wantFailure(t, "backup follow file:///lab", term.ExitError, client.CodeIncomplete, "cannot be followed")
 }
 
@@ -130,30 +131,48 @@ func TestDrillThatCannotCleanUpIsIncomplete(t *testing.T) {
 
 func TestInterruptedDrillIsIncomplete(t *testing.T) {
 	st := client.Status{Volumes: []client.VolumeStatus{{Name: "v0"}}}
-	replies{"volumes": {client.VolumeList{Volumes: []client.VolumeLine{{Name: "v0"}}}}, "status": {st}, "drill": {context.Canceled}}.
+	replies{"volumes": {client.VolumeList{Volumes: []client.VolumeLine{{Name: "v0"}}}}, "status": {st}, "drills": {context.Canceled}}.
 		wantFailure(t, "backup drill v0", term.ExitError, client.CodeIncomplete, "interrupted")
 }
 
+// wantCode calls an operation whose steps s answers, and checks the code with which a server would report its failure.
+func (s replies) wantCode(t *testing.T, code string, operate func(context.Context, *client.Client) error) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		_, got := operation.Classify(operate(t.Context(), client.NewWithTransport(client.DefaultAddr, s)))
+		if got.Code != code || !strings.Contains(got.Text, "not now") {
+			t.Errorf("got %+v, want the code %q", got, code)
+		}
+	})
+}
+
 func TestImportIsIncompleteAfterItHasDeletedAnEarlierOne(t *testing.T) {
-	const line = "volume import - db --format raw"
-	answers := func(there ...client.VolumeLine) replies {
-		return replies{"import": {struct{}{}}, "begin-import": {&client.CommandError{Text: "404 page not found"}},
-			"volumes": {client.VolumeList{Volumes: there}}, "remove": {client.RemoveReport{}}, "create": {refusedReply}}
+	begin := func(dryRun bool) func(context.Context, *client.Client) error {
+		return func(ctx context.Context, a *client.Client) error {
+			_, err := volumeops.Importer{Steps: a}.Begin(ctx, "db", client.CreateRequest{DryRun: dryRun})
+			return err
+		}
 	}
-	earlier := client.VolumeLine{Name: "db.partial", Label: "unfinished import"}
-	answers().wantFailure(t, line, term.ExitRefused, client.CodeRefused, "not now")
-	answers(earlier).wantFailure(t, line+" --dry-run", term.ExitRefused, client.CodeRefused, "not now")
-	answers(earlier).wantFailure(t, line, term.ExitError, client.CodeIncomplete, "not now")
+	earlier := client.VolumeList{Volumes: []client.VolumeLine{{Name: "db.partial", Label: client.ImportLabel}}}
+	replies{"volumes": {client.VolumeList{}}, "db.partial": {refusedReply}}.wantCode(t, client.CodeRefused, begin(false))
+	replies{"volumes": {earlier}, "db": {refusedReply}}.wantCode(t, client.CodeRefused, begin(true))
+	replies{"volumes": {earlier}, "db.partial": {client.RemoveReport{}, refusedReply}}.wantCode(t, client.CodeIncomplete, begin(false))
 }
 
 func TestRestoreIsIncompleteAfterTheCreate(t *testing.T) {
-	answers := func(st client.ClusterStatus, fill any) replies {
-		return replies{"status": {st}, "volumes": {client.VolumeList{}}, "plan-restore": {client.FromArchiveReport{Direct: true}},
-			"create": {client.CreateReport{}}, "restore-backup": {&client.CommandError{Text: "404 page not found"}}, "from-archive": {fill}, "rename": {refusedReply}}
+	restore := func(ctx context.Context, a *client.Client) error {
+		reach := func(string, string) restorejob.Operations { return a }
+		_, err := restorejob.Attend(ctx, reach, "db", "", client.RestoreBackupRequest{}, func(client.RestoreUpdate) {})
+		return err
 	}
-	answers(ledByA(), refusedReply).wantFailure(t, "backup restore db", term.ExitError, client.CodeIncomplete, "not now")
-	answers(ledByA("db.partial"), refusedReply).wantFailure(t, "backup restore db", term.ExitRefused, client.CodeRefused, "not now")
-	answers(ledByA("db.partial"), client.FromArchiveReport{Volume: "db.partial"}).wantFailure(t, "backup restore db", term.ExitError, client.CodeIncomplete, "not now")
+	// changes answers the create and the rename.
+	answers := func(st client.ClusterStatus, fill any, changes ...any) replies {
+		return replies{"status": {st}, "volumes": {client.VolumeList{}}, "plan-restore": {client.FromArchiveReport{Direct: true}},
+			"from-archive": {fill}, "db.partial": changes}
+	}
+	answers(ledByA(), refusedReply, client.VolumeResource{}).wantCode(t, client.CodeIncomplete, restore)
+	answers(ledByA("db.partial"), refusedReply).wantCode(t, client.CodeRefused, restore)
+	answers(ledByA("db.partial"), client.FromArchiveReport{Volume: "db.partial"}, refusedReply).wantCode(t, client.CodeIncomplete, restore)
 }
 
 func TestForwardedRestoreThatTimesOutIsIncomplete(t *testing.T) {
@@ -165,8 +184,8 @@ func TestForwardedRestoreThatTimesOutIsIncomplete(t *testing.T) {
 
 func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
 	half := client.CloneUpdate{CloneReport: client.CloneReport{Partial: "db.partial"}, Failure: refusedReply}
-	replies{"clone": {half}}.wantFailure(t, "volume clone v0@monday db", term.ExitError, client.CodeIncomplete, "not now")
-	replies{"rollback": {client.RollbackReport{}}}.wantFailure(t, "snapshot rollback v0@monday --yes", term.ExitError, client.CodeIncomplete, "has begun")
+	replies{"clones": {half}}.wantFailure(t, "volume clone v0@monday db", term.ExitError, client.CodeIncomplete, "not now")
+	replies{"rollbacks": {client.RollbackReport{}}}.wantFailure(t, "snapshot rollback v0@monday --yes", term.ExitError, client.CodeIncomplete, "has begun")
 
 	st := ledByA("v0", "v1")
 	st.ClusterVolumes[0].State, st.ClusterVolumes[1].State = client.StateUnreachable, client.StateUnreachable
@@ -189,16 +208,4 @@ func TestRecoverAllNamesAVolumeThatWasGivenUp(t *testing.T) {
 
 func TestUnreadableReportIsAnUnknownOutcome(t *testing.T) {
 	replies{"member": {"no report"}}.wantFailure(t, "volume member add db c", term.ExitError, client.CodeTimeout, "")
-}
-
-func TestUncordonEndsTheDrainItselfAtAnOlderServer(t *testing.T) {
-	older := &client.CommandError{Code: client.CodeBadRequest, Text: `json: unknown field "undrain"`}
-	st := client.ClusterStatus{Servers: []client.ServerStatus{{Server: "c", Draining: true}}}
-	replies{"status": {st}, "cordon": {older, client.CordonReport{}}, "drain": {refusedReply}}.
-		wantFailure(t, "server uncordon c", term.ExitError, client.CodeIncomplete, "c is still being drained")
-}
-
-func TestUndeleteWithoutAMasterIsIncompleteAtAnOldServer(t *testing.T) {
-	waits := client.RestoreReport{Volume: "db", Waits: "no master"}
-	replies{"restore": {waits}}.wantFailure(t, "volume undelete db", term.ExitError, client.CodeIncomplete, "blockrepl status db")
 }

@@ -14,12 +14,6 @@ import (
 // Comes from: every command, once its flags are parsed. Does: refuses what package flag drops or misreads in silence.
 // Goes to: the command's action.
 
-// runsAsService reports whether a command is started at boot, or checks the flags of one that is. It only warns,
-// because a line that an earlier release accepted must still start it after an upgrade.
-func runsAsService(c *cli.Command) bool {
-	return c.Name == "serve" || c.Name == "check" || c.Name == "attach"
-}
-
 // overridable are the flags that say how a command reaches a server, waits and prints. Wrappers give them a default that
 // their callers override, so the last value counts, with a warning.
 var overridable = []string{"admin", "host", "certificates", "config", "timeout", "json"}
@@ -29,10 +23,14 @@ func checkFlags(c *cli.Context) error {
 	for _, f := range c.Command.Flags {
 		switch err := misreadFlag(f, c.Command.Flags, invocationOf(c).flags); {
 		case err == nil:
-		case runsAsService(c.Command) || slices.Contains(overridable, f.Names()[0]):
+		case slices.Contains(overridable, f.Names()[0]):
 			warn(c.App.ErrWriter, err.Error())
 		default:
-			return term.Usagef("%s: %w", commandName(c), err)
+			err = term.Usagef("%s: %w", commandName(c), err)
+			if commandName(c) == "serve" {
+				return serveFailure(err)
+			}
+			return err
 		}
 	}
 	return nil

@@ -1,8 +1,6 @@
 package commands
 
 import (
-	"slices"
-
 	"github.com/urfave/cli/v2"
 )
 
@@ -32,13 +30,6 @@ func disconnectFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "disconnect", Usage: "continue although clients are attached, and cut them off"}
 }
 
-// forced returns the value for a request's Force field, which overrides all of the server's checks. It is true if
-// --force is given, or all of the named flags, each of which overrides one check. Servers of 0.3.0 understand only
-// Force.
-func forced(c *cli.Context, flags ...string) bool {
-	return c.Bool("force") || !slices.ContainsFunc(flags, func(name string) bool { return !c.Bool(name) })
-}
-
 // would chooses the wording of a message: planned in a dry run, and otherwise done.
 func would(c *cli.Context, done, planned string) string {
 	if c.Bool("dry-run") {
@@ -46,7 +37,3 @@ func would(c *cli.Context, done, planned string) string {
 	}
 	return done
 }
-
-// only returns the value for the request field that overrides a single check: true if that check's flag is given and
-// force is false. With force, the request's Force field already covers the check.
-func only(c *cli.Context, flag string, force bool) bool { return c.Bool(flag) && !force }

@@ -25,8 +25,8 @@ var foreignWords = map[string]string{
 	"restore revert recover": "rollback undelete", "trash": "undelete", "check verify fsck repair": "scrub verify", "failover primary switchover": "promote",
 	"protect lock": "hold", "unprotect unlock unhold": "release", "send export": "backup", "receive recv": "import",
 	"evict evacuate empty": "drain", "maintenance disable": "cordon", "enable": "uncordon", "rebalance": "balance", "replace rebuild resilver": "heal",
-	"map mount connect": "attach", "unmap umount unmount disconnect": "detach", "rotate": "renew",
-	"snap snaps bookmarks": "snapshot", "vol image images lv pvc dataset": "volume", "node nodes host hosts cluster": "server",
+	"map mount connect": "attach", "unmap umount unmount disconnect": "detach", "rotate": "renew", "forget": "exclude",
+	"snap snaps bookmark bookmarks": "snapshot", "vol image images lv pvc dataset": "volume", "node nodes host hosts cluster": "server",
 	"pool osd drive device df du space": "disk", "certificate certificates tls pki": "cert", "replica replicas": "member",
 	"tenant team namespace quota": "project",
 }
@@ -109,7 +109,7 @@ func flagsAsArguments(path, words []string) []string {
 		name, value, attached := strings.Cut(strings.TrimPrefix(words[i], "--"), "=")
 		o := option.Find(name)
 		isSize := name == "size" && (command == "volume create" || command == "volume resize")
-		isKey := command == "volume set" && o != nil && option.Settable(o)
+		isKey := command == "volume set" && o != nil && option.Changeable(o)
 		key := strings.ReplaceAll(name, "-", "_")
 		isArchiveKey := command == "backup archive set" && slices.ContainsFunc(uploader.SettingKeys(), func(k uploader.SettingKey) bool { return k.Name == key })
 		if !strings.HasPrefix(words[i], "--") || !isSize && !isKey && !isArchiveKey || !attached && (i+1 == len(words) || cmdline.IsOption(words[i+1])) {
@@ -142,7 +142,11 @@ func guessOption(l *line) string {
 	if first, _, _ := strings.Cut(l.command.UsageText, " ["); slices.Contains(strings.Fields(first), strings.ToUpper(l.options[i])) {
 		return " (" + strings.ToUpper(l.options[i]) + " is an argument: " + first + ")"
 	}
-	return term.DidYouMean("--"+l.options[i], optionNames(l.command))
+	names := optionNames(l.command)
+	if whole := slices.IndexFunc(names, func(name string) bool { return slices.Contains(strings.Split(name, "-"), l.options[i]) }); whole >= 0 {
+		return " (did you mean " + strconv.Quote(names[whole]) + "?)" // such as --log-file for --log
+	}
+	return term.DidYouMean("--"+l.options[i], names)
 }
 
 func hasFlag(flags []cli.Flag, name string) bool {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -49,7 +50,7 @@ func healServers(c *cli.Context, a *client.Client) error {
 	case len(r.Silent) > 0:
 		return afterMoves(&term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("the order did not reach %s", strings.Join(r.Silent, " ")), Next: "repeat the command"})
 	case c.Bool("no-wait"):
-		return conclude(c, r, "replacing "+names+"; to watch: blockrepl status", nil)
+		return conclude(c, r, "replacing "+names+"; to watch: "+finding.Run("status").Text, nil)
 	}
 	// Wait several times, because no master reports a move between two moves of one volume, or during a failover.
 	for range healRounds {
@@ -75,7 +76,7 @@ func checkReplaced(c *cli.Context, a *client.Client, servers []string, allVolume
 	if len(left) == 0 {
 		return err
 	}
-	next := "blockrepl status " + left[0].Name
+	next := finding.Run("status", left[0].Name).Text
 	if !allVolumes {
 		next += "; to include volumes whose heal_after is off, add --all-volumes"
 	}

@@ -104,7 +104,7 @@ func TestHelpFlagWorksInAnyPosition(t *testing.T) {
 			t.Errorf("%s: exit %d, stdout %q, stderr %q, want the unknown command refused", line, code, out, errs)
 		}
 	}
-	if code, _, errs := runHere(t, "promote", "--admin", "unix:"+filepath.Join(t.TempDir(), "none"), "--", "--help"); code == 0 || strings.Contains(errs, "USAGE") {
+	if code, _, errs := runHere(t, "volume", "promote", "--admin", "unix:"+filepath.Join(t.TempDir(), "none"), "--", "--help"); code == 0 || strings.Contains(errs, "USAGE") {
 		t.Errorf("an argument after -- is taken for an option: exit %d, %q", code, errs)
 	}
 }
@@ -136,7 +136,7 @@ func TestOptionsMayFollowArguments(t *testing.T) {
 		{"--help", "--help"},
 	}
 	for _, tt := range tests {
-		got := strings.Join(append([]string{app.Name}, new(translate(app.Commands, strings.Fields(tt.in))).ordered()...), " ")
+		got := strings.Join(append([]string{app.Name}, new(parseLine(app.Commands, strings.Fields(tt.in))).ordered()...), " ")
 		if got != "blockrepl "+tt.want {
 			t.Errorf("permute %q = %q, want %q", tt.in, got, "blockrepl "+tt.want)
 		}

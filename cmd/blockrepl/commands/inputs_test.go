@@ -25,7 +25,7 @@ func runWith(t *testing.T, words []string, action cli.ActionFunc) (warnings stri
 	var stderr strings.Builder
 	app := newApp(io.Discard, &stderr)
 	walk(app.Commands, nil, func(_ []string, c *cli.Command) { c.Action = action })
-	in := &invocation{line: translate(app.Commands, words)}
+	in := &invocation{line: parseLine(app.Commands, words)}
 	err = app.RunContext(context.WithValue(t.Context(), invocationKey{}, in), append([]string{app.Name}, in.ordered()...))
 	return stderr.String(), err
 }
@@ -45,7 +45,7 @@ func TestNoCommandDropsARepeatedFlag(t *testing.T) {
 				return nil
 			})
 			said := fmt.Sprint(err)
-			if runsAsService(command) || slices.Contains(overridable, name) {
+			if slices.Contains(overridable, name) {
 				said = warnings
 			}
 			if !slices.Equal(got, values) && !strings.Contains(said, "--"+name+" is given twice") {
@@ -57,7 +57,7 @@ func TestNoCommandDropsARepeatedFlag(t *testing.T) {
 
 func TestFlagsThatWouldBeMisreadAreRefused(t *testing.T) {
 	for line, want := range map[string]string{
-		"audit --last 010": "octal", "backup restore db --at=": "--at is empty", "backup restore db --to a --at b": "--at is given twice",
+		"audit --last 010": "octal", "backup restore db --at=": "--at is empty", "backup restore db --at a --at b": "--at is given twice",
 		"audit --last 10 --last=10 --json --json": "<nil>", "audit --timeout 1s --timeout 2s": "<nil>",
 		"audit --timeout 1s --timeout 2s --last 1 --last 2": "--last is given twice",
 	} {
@@ -103,7 +103,7 @@ func TestUntilFollowsSince(t *testing.T) {
 	for _, c := range [][3]string{
 		{"09:00", "17:00", "20 17:00"}, {"13:00", "17:00", "19 17:00"}, {"22:00", "06:00", "20 06:00"}, {"", "17:00", "20 17:00"},
 		{"7d", "17:00", "20 17:00"}, {"2026-12-01 09:00", "17:00", "01 17:00"}, {"-7d", "1d", "19 12:00"},
-		{"1d", "7d", ""}, {"2026-12-01", "2026-12-01", ""}, {"1h", "09:00", ""},
+		{"1d", "7d", ""}, {"2026-12-01", "2026-12-01", "02 00:00"}, {"1h", "now", "20 12:00"}, {"", "2026-02-30", ""}, {"1h", "09:00", ""},
 	} {
 		_, until, err := parseSpan(c[0], c[1], now)
 		if (err != nil) != (c[2] == "") || err == nil && until.Format("02 15:04") != c[2] {
@@ -128,7 +128,7 @@ func TestSecretFileIsReadAsMeantOrRefused(t *testing.T) {
 
 // Bug: HTTP libraries that name no protocol in the TLS handshake got "bad certificate".
 func TestAPIAnswersWithoutALPN(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--admin", "eve", "--view", "wall")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-admin", "eve", "--for-viewer", "wall")
 	addr := commandServer(t, pki, "lab")
 	for holder, want := range map[string]int{"admin-eve": http.StatusOK, "view-wall": http.StatusForbidden} {
 		conf, err := client.LoadTLS(pki + "/" + holder)
@@ -137,7 +137,7 @@ func TestAPIAnswersWithoutALPN(t *testing.T) {
 		}
 		plain := &tls.Config{Certificates: conf.Certificates, InsecureSkipVerify: true}
 		web := http.Client{Transport: &http.Transport{TLSClientConfig: plain, DisableKeepAlives: true}, Timeout: time.Minute}
-		answer, err := web.Post("https://"+addr+"/v1/volumes/vol0/resize", "application/json", strings.NewReader(`{"size_bytes":2097152}`))
+		answer, err := web.Post("https://"+addr+"/v1/volumes/vol0/verify", "application/json", strings.NewReader("{}"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -158,8 +158,7 @@ func (a *archiveRecorder) RoundTrip(r *http.Request) (*http.Response, error) {
 	return nil, cmp.Or(json.NewDecoder(r.Body).Decode(&a.SetArchiveRequest), io.EOF)
 }
 
-// Bug: a server of 0.5.0 refused the spellings that only the command knew.
-func TestArchiveTimesAreSentAsEveryReleaseReadsThem(t *testing.T) {
+func TestArchiveTimesAreSentInTheirStandardSpelling(t *testing.T) {
 	var got archiveRecorder
 	Run(t.Context(), strings.Fields("backup archive set keep=unlimited lock=30d bases= --yes"),
 		Env{Stdout: io.Discard, Stderr: io.Discard, Transport: func(client.Addr) http.RoundTripper { return &got }})

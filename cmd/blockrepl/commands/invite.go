@@ -98,7 +98,7 @@ func invite(ctx context.Context, c *cli.Context, a *client.Client) error {
 	}
 	valid := c.Duration("valid")
 	r, err := setup.Invite(ctx, a, setup.Invitation{Dir: c.String("dir"), Server: id, Addr: addr, Limit: limit, Valid: valid,
-		NoMajority: forced(c, "no-majority"), DryRun: c.Bool("dry-run")})
+		NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")})
 	if err != nil {
 		return err
 	}

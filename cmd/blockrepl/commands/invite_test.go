@@ -29,7 +29,7 @@ func authorityOf(t *testing.T, pki string) *x509.Certificate {
 
 // The secret is never sent to a server outside the cluster, even if it presents the right CA's certificate.
 func TestTokenIsShownToItsClusterOnly(t *testing.T) {
-	ours, foreign := makePKI(t, "lab", "--server", "a=h", "--client", "db1"), makePKI(t, "lab", "--server", "a=h")
+	ours, foreign := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1"), makePKI(t, "lab", "--for-server", "a=h")
 	authority := authorityOf(t, ours)
 	for _, tt := range []struct{ name, pki, holder, role, want string }{
 		{"another CA", foreign, "server-a", client.HolderServer, "not of the cluster that the token is for"},
@@ -73,7 +73,7 @@ func TestTokenIsShownToItsClusterOnly(t *testing.T) {
 
 // A cluster of one server grows without a restart.
 func TestServerJoinsASingleServer(t *testing.T) {
-	pki, other, dir := makePKI(t, "lab", "--server", "a=h"), makePKI(t, "lab", "--server", "a=h"), t.TempDir()
+	pki, other, dir := makePKI(t, "lab", "--for-server", "a=h"), makePKI(t, "lab", "--for-server", "a=h"), t.TempDir()
 	var addrs []string
 	for range 2 {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -105,14 +105,14 @@ func TestServerJoinsASingleServer(t *testing.T) {
 		}
 		return out
 	}
-	do(term.ExitUsage, "name the directory to which it was moved", "invite", "b", addrs[1], "--admin", admin, "--dir", dir)
-	do(term.ExitRefused, "name the directory with the cluster's own CA", "invite", "b", addrs[1], "--admin", admin, "--dir", other)
-	do(term.ExitRefused, "there is a server a", "invite", "a", addrs[1], "--admin", admin, "--dir", pki)
-	do(term.ExitRefused, "others cannot reach server a", "invite", "b", "192.0.2.1", "--admin", admin, "--dir", pki)
-	do(term.ExitRefused, "1m to 168h", "invite", "b", addrs[1], "--valid", "1s", "--admin", admin, "--dir", pki)
+	do(term.ExitUsage, "name the directory to which it was moved", "server", "invite", "b", addrs[1], "--admin", admin, "--dir", dir)
+	do(term.ExitRefused, "name the directory with the cluster's own CA", "server", "invite", "b", addrs[1], "--admin", admin, "--dir", other)
+	do(term.ExitRefused, "there is a server a", "server", "invite", "a", addrs[1], "--admin", admin, "--dir", pki)
+	do(term.ExitRefused, "others cannot reach server a", "server", "invite", "b", "192.0.2.1", "--admin", admin, "--dir", pki)
+	do(term.ExitRefused, "1m to 168h", "server", "invite", "b", addrs[1], "--valid", "1s", "--admin", admin, "--dir", pki)
 	do(term.ExitRefused, "there is a server a", "server", "invite", "a", addrs[1], "--admin", admin, "--dir", pki, "--dry-run")
 	do(term.ExitOK, "would be invited", "server", "invite", "b", addrs[1], "--admin", admin, "--dir", pki, "--dry-run")
-	line := strings.Fields(do(term.ExitOK, "blockrepl join "+addrs[0], "invite", "b", addrs[1], "--admin", admin, "--dir", pki))
+	line := strings.Fields(do(term.ExitOK, "blockrepl join "+addrs[0], "server", "invite", "b", addrs[1], "--admin", admin, "--dir", pki))
 	token := line[len(line)-1]
 	do(term.ExitUsage, "not a whole token", "join", addrs[0], token[:50], "--dir", etc)
 	do(term.ExitUsage, "not a whole token", "join", addrs[0], "b"+token[1:], "--dir", etc)
@@ -132,9 +132,9 @@ func TestServerJoinsASingleServer(t *testing.T) {
 		t.Errorf("the new configuration has a volume:\n%s", conf)
 	}
 	runUntil(t, "1 of 2 servers answer", "status", "--admin", admin)
-	do(term.ExitRefused, "cannot retire itself", "retire", "a", "--admin", admin)
+	do(term.ExitRefused, "cannot retire itself", "server", "retire", "a", "--admin", admin)
 	do(term.ExitOK, "would be retired", "server", "retire", "b", "--admin", admin, "--dry-run")
-	do(term.ExitOK, "out of the cluster", "retire", "b", "--admin", admin)
+	do(term.ExitOK, "out of the cluster", "server", "retire", "b", "--admin", admin)
 	runUntil(t, "1 server,", "status", "--admin", admin)
-	do(term.ExitError, "no server b", "retire", "b", "--admin", admin)
+	do(term.ExitError, "no server b", "server", "retire", "b", "--admin", admin)
 }

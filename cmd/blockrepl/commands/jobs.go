@@ -65,7 +65,7 @@ func printJobs(w io.Writer, list client.JobList) {
 	for _, j := range list.Jobs {
 		progress := secondsText(j.RunningSeconds)
 		if j.TotalBytes > 0 {
-			progress = j.Progress() + " of " + units.Bytes(j.TotalBytes)
+			progress = fmt.Sprintf("%d %% of %s", int(100*float64(j.DoneBytes)/float64(j.TotalBytes)), units.Bytes(j.TotalBytes))
 		}
 		t.Row(j.Server, strings.TrimSpace(j.Kind+" "+j.Detail), cmp.Or(j.Volume, "-"), string(j.State), progress, secondsText(j.LeftSeconds),
 			secondsText(j.NextTrySeconds), cmp.Or(strings.ReplaceAll(j.Obstacle, "\n", "; "), "-"))

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
@@ -39,8 +40,8 @@ the command to type next.
 The configuration has what the others have: permissions of clients, the archive, [hook] and
 balance. Files that these settings name, such as the archive's key, are not copied: the command
 says which files this host lacks, and how to copy them. The options of a volume, such as history,
-come with the volume. The configuration has no [[disk]] table; the command prints one for each
-disk that it finds at /srv/blockrepl.
+come with the volume. The server keeps its volumes on the empty disks that are mounted at
+/srv/blockrepl. If one of them holds files, name the disks with --disk. Nothing is formatted.
 
 With --door the server holds no volumes. It exports those of the cluster to the clients on
 this host, and hides the failures of other servers from them. Without --door it accepts NBD
@@ -57,12 +58,12 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   2 wrong usage, or something would be overwritten
    3 refused, as when TOKEN was used or has expired   6 the server does not answer`,
-		Flags: []cli.Flag{
+		Flags: append([]cli.Flag{
 			&cli.BoolFlag{Name: "door", Usage: "hold no volumes, and only serve this host's clients"},
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`"},
 			&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 			dryRunFlag(),
-		},
+		}, newDiskFlags()...),
 		Action: localAction(exactly("ADDRESS", "TOKEN"), join),
 	}
 }
@@ -80,6 +81,9 @@ func join(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if p.Disks, err = diskChoice(c).Choose(c.Bool("door")); err != nil {
+		return err
+	}
 	configFile := p.ConfigFile()
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
@@ -88,8 +92,8 @@ func join(c *cli.Context) error {
 		if err == nil {
 			_, err = fmt.Fprintf(c.App.Writer, "would write %s and the keys beside it: server %s of cluster %s; the token is still unused\n", configFile, r.Server, r.Cluster)
 		}
-		if err == nil && !c.Bool("door") {
-			printDiskSections(c.App.Writer, setup.FindDisks(), &r, configFile)
+		if err == nil {
+			printTakenDisks(c.App.Writer, p.DiskPaths())
 		}
 		return err
 	}
@@ -104,17 +108,15 @@ func join(c *cli.Context) error {
 		fmt.Fprintf(c.App.Writer, "note: this door (proxy) opens only %s, and gives no commands to the cluster; type administrative commands on a server\n", r.Limit)
 	}
 	printClientNote(c.App.Writer, p, p.Hosts[0])
+	printTakenDisks(c.App.Writer, p.DiskPaths())
 	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr
 	printPrerequisites(c.App.Writer, &r.Settings, host, p.Systemd)
-	if !r.Door {
-		printDiskSections(c.App.Writer, setup.FindDisks(), &r.JoinReport, configFile)
-	}
 	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(configFile))
 	if r.Door {
 		fmt.Fprintln(c.App.Writer, "then, to use a volume:\n   blockrepl attach /dev/nbd0 VOLUME 127.0.0.1:10809")
 		return nil
 	}
-	fmt.Fprintf(c.App.Writer, "then, to give it a volume that server %s did not have before:\n   blockrepl volume member add VOLUME %[1]s\n", r.Server)
+	fmt.Fprintf(c.App.Writer, "then, to give it a volume that server %s did not have before:\n   %v\n", r.Server, finding.Run("volume member add", "VOLUME", r.Server))
 	return nil
 }
 

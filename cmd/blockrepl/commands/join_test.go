@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
 )
@@ -77,21 +76,5 @@ func TestJoinedServerIsConfiguredLikeTheOthers(t *testing.T) {
 			}
 			t.Log(text, said.String())
 		})
-	}
-}
-
-func TestJoinPrintsTablesThatItsConfigurationAccepts(t *testing.T) {
-	var out strings.Builder
-	printDiskSections(&out, []disks.Candidate{{Path: "/srv/blockrepl/data", TotalBytes: 1 << 40}, {Path: "/srv/blockrepl/n1", Cluster: "lab", Server: "e", Name: "nvme1"},
-		{Path: "/srv/blockrepl/n2", Cluster: "lab", Server: "b", Name: "nvme1"}}, &client.JoinReport{Cluster: "lab", Server: "e"}, "/etc/blockrepl/blockrepl.toml")
-	_, tables, _ := strings.Cut(out.String(), "blockrepl.toml:\n")
-	cfg := config.Default()
-	err := cfg.Parse(tables)
-	list := cfg.DiskConfigs()
-	if err != nil || len(list) != 3 || list[1].Name != "nvme1" || disks.CheckConfig(list, disks.Config{Path: "/var/lib/blockrepl/images"}) != nil {
-		t.Errorf("got %+v, %v from:\n%s", list, err, tables)
-	}
-	if strings.Count(tables, "touch ") != 1 || !strings.Contains(tables, "touch /srv/blockrepl/n2/blockrepl-adopt") {
-		t.Errorf("want only the disk of b to be adopted:\n%s", tables)
 	}
 }

@@ -17,7 +17,8 @@ EXIT STATUS:
 func memberFlags(more ...cli.Flag) []cli.Flag {
 	return adminFlags(append([]cli.Flag{
 		dryRunFlag(),
-		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "continue although only the master will hold all of the data, or a snapshot that is not held is lost"},
+		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "continue although only the master will hold all of the data"},
+		&cli.BoolFlag{Name: "accept-loss", Usage: "continue although SERVER may have the last content of a snapshot, or data on the volume's device"},
 		&cli.BoolFlag{Name: "accept-damage", Usage: "continue although a scrub found a difference that is not repaired"},
 	}, more...)...)
 }
@@ -32,7 +33,7 @@ func memberAddCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "add",
 		Usage:     "add a server to a volume, or change what it does there",
-		UsageText: "blockrepl volume member add VOLUME SERVER [--witness | --async] [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
+		UsageText: "blockrepl volume member add VOLUME SERVER [--witness | --async] [options]",
 		Description: `Asks the master of VOLUME to add SERVER. SERVER gets all data first; writes wait for it only once
 it has everything. A new server must first join with "blockrepl server invite". Where servers
 have no TLS, SERVER needs a [[volume]] table of VOLUME.
@@ -71,16 +72,16 @@ func memberRemoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",
 		Usage:     "take a server out of a volume",
-		UsageText: "blockrepl volume member remove VOLUME SERVER [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
+		UsageText: "blockrepl volume member remove VOLUME SERVER [options]",
 		Description: `Asks the master of VOLUME to continue without SERVER for good: it no longer votes, no write
 waits for it, and no records are kept for it. It usually keeps its data for seven days; to delete
 the data at once, type "blockrepl volume remove VOLUME --copy SERVER".
 
 The master cannot be removed: promote another server first. If the change would leave a
-single full copy, or lose a snapshot that no other copy has yet, the command says so and
-asks for --yes. If too few servers answer, run "blockrepl volume member exclude" first for
-those that are off for good. While a difference that a scrub found is not repaired, removing a
-running copy other than the outvoted one needs --accept-damage.
+single full copy, the command asks for --yes. If SERVER may have a snapshot that no other copy
+has yet, it asks for --accept-loss. If too few servers answer, run "blockrepl volume member
+exclude" first for those that are off for good. While a difference that a scrub found is not
+repaired, removing a running copy other than the outvoted one needs --accept-damage.
 
 EXAMPLES:
    blockrepl volume member remove vol0 a
@@ -92,7 +93,7 @@ EXAMPLES:
 
 func changeMember(c *cli.Context, a *client.Client, role string) error {
 	request := client.MemberRequest{Server: c.Args().Get(1), Role: role, DryRun: c.Bool("dry-run"), Yes: c.Bool("yes"),
-		AcceptDamage: c.Bool("accept-damage")}
+		AcceptDamage: c.Bool("accept-damage"), AcceptLoss: c.Bool("accept-loss")}
 	var r client.MemberReport
 	err := command(c, a.Member, c.Args().First(), request, &r, func(w io.Writer) {
 		fmt.Fprintln(w, r.Note)

@@ -48,8 +48,8 @@ EXIT STATUS:
 
 func exclude(c *cli.Context, a *client.Client) error {
 	var r client.ForgetReport
-	request := client.ForgetRequest{Server: c.Args().Get(1), Force: forced(c, "no-majority"), Undo: c.Bool("undo"), DryRun: c.Bool("dry-run")}
-	if request.Force && request.Undo {
+	request := client.ForgetRequest{Server: c.Args().Get(1), NoMajority: c.Bool("no-majority"), Undo: c.Bool("undo"), DryRun: c.Bool("dry-run")}
+	if request.NoMajority && request.Undo {
 		return term.Usagef("--no-majority and --undo exclude each other")
 	}
 	return command(c, a.Forget, c.Args().First(), request, &r, func(w io.Writer) {

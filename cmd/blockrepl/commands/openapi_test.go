@@ -174,9 +174,6 @@ func (seen *endings) checkRoutes(t *testing.T) {
 			if row.refusal == "" {
 				seen.Store(succeeded{described().patternOf(bareRequest(t, row.request))}, true)
 			}
-			if row.refusal == "" && row.resource != "" {
-				seen.Store(succeeded{described().patternOf(bareRequest(t, row.resource))}, true)
-			}
 		}
 	}
 	for _, rt := range admin.Routes(plugs.All()...) {
@@ -252,7 +249,7 @@ func TestCurlReachesTheAPI(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("needs curl")
 	}
-	pki := makePKI(t, "lab", "--server", "a=127.0.0.1", "--admin", "eve", "--view", "wall")
+	pki := makePKI(t, "lab", "--for-server", "a=127.0.0.1", "--for-admin", "eve", "--for-viewer", "wall")
 	peers, socket := commandServerWithSocket(t, pki, "lab")
 	shell := func(holder, script string) string {
 		t.Helper()
@@ -277,8 +274,8 @@ func TestCurlReachesTheAPI(t *testing.T) {
 		return status, strings.TrimSuffix(contentType, ";"), out[:i]
 	}
 	const asJSON = "-H 'Content-Type: application/json' -d "
-	var partial client.CreateReport
-	if _, _, body := ask("admin-eve", asJSON+`'{"size_bytes":1048576}'`, "/v1/volumes/new.partial/create"); json.Unmarshal([]byte(body), &partial) != nil {
+	var partial client.VolumeResource
+	if _, _, body := ask("admin-eve", "-X PUT "+asJSON+`'{"size_bytes":1048576}'`, "/v1/volumes/new.partial"); json.Unmarshal([]byte(body), &partial) != nil {
 		t.Fatal(body)
 	}
 	chain, err := cert.LoadCertificates(filepath.Join(pki, "view-wall", "client-cert.pem"))
@@ -298,13 +295,13 @@ func TestCurlReachesTheAPI(t *testing.T) {
 		}
 	}
 
-	ask("view-wall", asJSON+"{}", "/v1/volumes/vol0/remove")
-	ask("admin-eve", "-H 'Origin: http://127.0.0.1' "+asJSON+"{}", "/v1/volumes/vol0/resize")
+	ask("view-wall", "-X DELETE", "/v1/volumes/vol0")
+	ask("admin-eve", "-X PATCH -H 'Origin: http://127.0.0.1' "+asJSON+"{}", "/v1/volumes/vol0")
 	_, trail, _ := runHere(t, "audit", "--admin", "unix:"+socket)
 	for _, want := range []string{
 		fmt.Sprintf(`\(uid %d\) +snapshot create demo name=monday: done`, os.Getuid()),
 		`viewer wall from 127.0.0.1:\d+ +volume remove vol0: refused`,
-		`admin eve from 127.0.0.1:\d+ +volume resize vol0: refused: commands from web pages`,
+		`admin eve from 127.0.0.1:\d+ +volume set vol0: refused: commands from web pages`,
 	} {
 		if !regexp.MustCompile(want).MatchString(trail) {
 			t.Errorf("the audit trail lacks %s:\n%s", want, trail)

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/urfave/cli/v2"
 )
@@ -31,8 +32,8 @@ history do not count. A volume without iops or bandwidth of its own gets the pro
 The value "off" lifts a limit.
 
 --max-retained bounds the disk space of snapshots, history and removed volumes on each server.
-Its "default" is twice --quota. Beyond it, the oldest history and removed volumes are deleted,
-and then new snapshots and volumes are refused.
+Its "default" is twice --quota. Beyond it, snapshots make the servers refuse new snapshots and
+volumes, and a server that lacks space deletes the oldest history and removed volumes.
 
 --max-archived bounds the project's backups, including those of removed volumes. Beyond it, the
 project's new writes are not backed up. By default there is no such bound.`
@@ -51,7 +52,7 @@ func projectCreateCommand() *cli.Command {
 		Usage:     "create a project",
 		UsageText: "blockrepl project create PROJECT --volumes PATTERNS [--quota SIZE] [options]",
 		Description: `In a pattern, * stands for any characters and ? for one. The volumes whose names match belong to
-PROJECT at once, and must fit into its quota. No server may still run release 0.4.0.
+PROJECT at once, and must fit into its quota.
 
 ` + quotaHelp + `
 
@@ -88,7 +89,7 @@ EXAMPLES:
    blockrepl project set shop --volumes 'shop-*,cart-*' --dry-run
    blockrepl project set shop --max-iops off
 ` + volumeExits,
-		Flags:  adminFlags(append(projectFlags(), keepSharesFlag())...),
+		Flags:  adminFlags(append(projectFlags(), keepSharesFlag(), acceptLossFlag("history or removed volumes"))...),
 		Action: adminAction(oneProject, projectSet),
 	}
 }
@@ -203,9 +204,9 @@ func projectCreate(c *cli.Context, a *client.Client) error {
 		return term.Usagef("project create: name its volumes, as in: blockrepl project create %s --volumes '%[1]s-*'", name)
 	}
 	var r client.ProjectReport
-	return oldServerKnowsNoProjects(command(c, a.CreateProject, name, q, &r, func(w io.Writer) {
+	return command(c, a.CreateProject, name, q, &r, func(w io.Writer) {
 		printProjectChange(c, w, &r, would(c, "is created", "would be created"))
-	}))
+	})
 }
 
 func projectSet(c *cli.Context, a *client.Client) error {
@@ -218,18 +219,21 @@ func projectSet(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	if q.Patterns == nil && q.SizeBytes == nil && q.Volumes == nil && q.Snapshots == nil && q.IOPS == nil && q.BandwidthBytes == nil && q.RetainedBytes == nil && q.ArchivedBytes == nil {
-		return term.Usagef("project set: give what is to change, as in: blockrepl project set %s --quota 2TiB", name)
+		return term.Usagef("project set: give what is to change, as in: %v", finding.Run("project set", name, "--quota", "2TiB"))
 	}
 	var r client.ProjectReport
-	return oldServerKnowsNoProjects(command(c, a.SetProject, name, q, &r, func(w io.Writer) {
-		printProjectChange(c, w, &r, would(c, "is changed", "would be changed"))
-	}))
+	return acceptingLoss(c, name, func(accept bool) error {
+		q.AcceptLoss = accept
+		return command(c, a.SetProject, name, q, &r, func(w io.Writer) {
+			printProjectChange(c, w, &r, would(c, "is changed", "would be changed"))
+		})
+	})
 }
 
 func printProjectChange(c *cli.Context, w io.Writer, r *client.ProjectReport, verb string) {
 	fmt.Fprintf(w, "project %s %s, for the volumes %s: %s\n", r.Name, verb, strings.Join(r.Patterns, ","), useText(&r.Project))
-	if kept := r.Retained; kept.BoundBytes > 0 && !kept.Lenient && kept.Bytes() > kept.BoundBytes {
-		warn(w, fmt.Sprintf("it retains %s, so its oldest history and removed volumes %s deleted", concern.BesideBound(kept), would(c, "are", "would be")))
+	if kept := r.Retained; kept.BoundBytes > 0 && kept.Bytes() > kept.BoundBytes {
+		warn(w, fmt.Sprintf("it retains %s, so a server whose disk gets short deletes the project's oldest history and removed volumes", concern.BesideBound(kept)))
 	} else if c.IsSet("max-retained") {
 		fmt.Fprintf(w, "it retains %s\n", retainedText(kept))
 	}
@@ -252,12 +256,12 @@ func projectRemove(c *cli.Context, a *client.Client) error {
 	}
 	q := client.RemoveProjectRequest{KeepVolumes: c.Bool("keep-volumes"), KeepShares: c.Bool("keep-shares"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	var r client.ProjectReport
-	return oldServerKnowsNoProjects(command(c, a.RemoveProject, name, q, &r, func(w io.Writer) {
+	return command(c, a.DeleteProject, name, q, &r, func(w io.Writer) {
 		fmt.Fprintf(w, "project %s %s removed; its id is %s\n", r.Name, would(c, "is", "would be"), r.ID)
 		if len(r.Left) > 0 {
 			fmt.Fprintf(w, "these volumes stay, and belong to no project: %s\n", someOf(r.Left))
 		}
 		fmt.Fprintf(w, "note: its certificates and limited doors open a later project %s only if that has the same id; "+
 			"a [[nbd_tls.client]] table that names %[1]s opens any project of that name\n", r.Name)
-	}))
+	})
 }

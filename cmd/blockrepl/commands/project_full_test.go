@@ -26,7 +26,7 @@ func TestProjectOverItsQuotaCanMoveCopiesAndDelete(t *testing.T) {
 
 		o.do("snapshot remove shop-a@monday", 0, "")
 		o.settle()
-		o.do("volume remove shop-a --yes", 0, "")
+		o.do("volume remove shop-a --yes --accept-loss", 0, "")
 		o.do("volume create shop-b 1MiB", 0, "")
 		o.wantUse(1, 1, 0)
 	})
@@ -53,9 +53,7 @@ func TestQuotaOutlastsOtherChangesOfItsProjectAndARestart(t *testing.T) {
 		o.do("project create shop --volumes shop-* --quota 1MiB", 0, "")
 		o.do("volume create shop-a 1MiB", 0, "")
 		o.do("project set shop --volumes shop-*,cart-* --max-volumes 5", 0, "")
-		for i := range o.Servers {
-			o.Kill(i)
-		}
+		o.KillAll()
 		o.Start(0, 1, 2)
 		o.AwaitHealthy(0, 1, 2)
 		o.settle()

@@ -26,7 +26,6 @@ finds the other id in the cluster's own archive and in those that it follows, an
 to PROJECT. From then on a standby site also follows the project's patterns and quota.
 
 Make sure that both projects belong to the same team, because that team gets the backups of both.
-A server of release 0.5.0 ignores the further id.
 
 EXAMPLES:
    blockrepl project join shop --dry-run

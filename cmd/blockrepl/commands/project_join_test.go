@@ -24,9 +24,8 @@ func init() {
 		"project join shop --undo",
 	)
 	operationGroups = append(operationGroups, operationGroup{"joins", sceneCalled("healthy"), []operationRow{{
-		line:     "project create shop --volumes db",
-		request:  `POST /v1/projects/shop/create {"patterns":["db"]}`,
-		resource: `PUT /v1/projects/shop {"patterns":["db"]}`,
+		line:    "project create shop --volumes db",
+		request: `PUT /v1/projects/shop {"patterns":["db"]}`,
 	}, {
 		line:    "project join none",
 		request: `POST /v1/projects/none/join {}`,

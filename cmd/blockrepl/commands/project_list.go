@@ -3,7 +3,6 @@ package commands
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/urfave/cli/v2"
 )
@@ -62,11 +62,11 @@ EXIT STATUS:
 func projectList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	list, err := a.Projects(ctx)
 	if err != nil {
-		return oldServerKnowsNoProjects(err)
+		return err
 	}
 	return output(c, list, func(w io.Writer) {
 		if len(list.Projects) == 0 {
-			fmt.Fprintln(w, "no projects; to make one: blockrepl project create NAME --volumes PATTERNS")
+			fmt.Fprintln(w, "no projects; to make one: "+finding.Run("project create", "NAME", "--volumes", "PATTERNS").Text)
 		}
 		printProjects(w, list.Projects, true)
 		warn(w, list.Incomplete)
@@ -80,7 +80,7 @@ func projectShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 	}
 	p, err := a.Project(ctx, name)
 	if err != nil {
-		return oldServerKnowsNoProjects(err)
+		return err
 	}
 	return output(c, p, func(w io.Writer) {
 		t := term.NewTable(w)
@@ -107,15 +107,6 @@ func projectShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 		t.Flush()
 		warn(w, concern.OfProject(&p.Project).Reason(), p.Incomplete)
 	})
-}
-
-// oldServerKnowsNoProjects explains the error of a server of release 0.4.0, which answers an unknown route without an
-// error code. It returns any other error as it is.
-func oldServerKnowsNoProjects(err error) error {
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
-		return &client.CommandError{Text: "the server runs an older version, which knows no projects", Next: "upgrade all servers", Code: client.CodeRefused}
-	}
-	return err
 }
 
 // printProjects prints the table of projects, or nothing if there are none.
@@ -148,9 +139,6 @@ func retainedText(r client.ProjectRetained) string {
 	if r.Server != "" {
 		text += fmt.Sprintf(" on server %s: snapshots %s, history %s, removed volumes %s",
 			r.Server, units.Bytes(r.SnapshotBytes), units.Bytes(r.HistoryBytes), units.Bytes(r.RemovedBytes))
-	}
-	if r.Lenient && r.BoundBytes > 0 {
-		text += "; lenient until an admin sets --max-retained"
 	}
 	return text
 }

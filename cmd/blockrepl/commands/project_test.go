@@ -146,7 +146,7 @@ func TestQuotaOfSnapshotsCountsAllVolumes(t *testing.T) {
 		time.Sleep(time.Second)
 		o.do("snapshot create shop-a@group shop-b@group", term.ExitRefused, "a quota of 2 snapshots")
 		o.wantUse(2, 2, 1)
-		o.do("snapshot create shop-b@two --expire 1m", 0, "")
+		o.do("snapshot create shop-b@two --expire 1min", 0, "")
 		o.overQuota("snapshot create shop-a@three", "a quota of 2 snapshots, uses 2")
 		o.overQuota("snapshot rollback shop-a@one --yes", "needs a snapshot to undo it, but project shop has a quota")
 		o.do("snapshot remove shop-a@one", 0, "")
@@ -260,7 +260,7 @@ func TestQuotaHoldsForImports(t *testing.T) {
 	if err := os.WriteFile(file, []byte(strings.Repeat("x", 1<<20)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := startReloadable(t, makePKI(t, "lab", "--server", "a=h"), "")
+	s := startReloadable(t, makePKI(t, "lab", "--for-server", "a=h"), "")
 	do := func(line string, want int, text string) {
 		t.Helper()
 		var out strings.Builder
@@ -303,20 +303,6 @@ func TestQuotaHoldsForRestoreJobsAndStandbys(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		site.do("status", 0, "")
 		site.wantUse(2, 1, 0)
-	})
-}
-
-func TestNoProjectIsCreatedBesideAnAbsentServerOf040(t *testing.T) {
-	atCluster(t, func(o operator) {
-		o.Kill(2)
-		o.do("project create shop --volumes shop-*", 0, "")
-		dir := o.Servers[0].Directory()
-		c, _ := dir.Metadata().Server(o.Addrs[2].ID)
-		c.Version++
-		c.Wire = 0
-		o.Must(nil, dir.Commit(o.T.Context(), false, c.Entry()))
-		o.overQuota("project create dbs --volumes db?", "release 0.4.0 knows no projects, and still runs on c")
-		wantAll(t, o.do("status", term.ExitUnhealthy, "a server ignores the projects"), "it runs release 0.4.0", "upgrade blockrepl on server c")
 	})
 }
 

@@ -21,7 +21,7 @@ func TestSuccessLeavesStandardErrorEmptyWithoutATerminal(t *testing.T) {
 		}
 		answering(report)(w, r)
 	})
-	for _, args := range []string{"server drain c", "resize vol0 1GiB", "resize vol0 1GiB --json"} {
+	for _, args := range []string{"server drain c", "volume resize vol0 1GiB", "volume resize vol0 1GiB --json"} {
 		code, out, errs := runHere(t, append(strings.Fields(args), "--admin", addr)...)
 		if code != term.ExitOK || errs != "" || strings.Contains(out, "carried") || strings.Contains(out, "to go") {
 			t.Errorf("%s: exit %d, output %q, errors %q", args, code, out, errs)

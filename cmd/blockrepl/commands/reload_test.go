@@ -207,8 +207,8 @@ func wantLog(t *testing.T, log string, texts ...string) {
 }
 
 func TestReloadRotatesCertificatesAndKeepsAttachments(t *testing.T) {
-	old := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
-	renewed := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--valid", "2h")
+	old := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1")
+	renewed := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1", "--valid", "2h")
 	s := startReloadable(t, old, "")
 	standing := s.mustOpen(old, "db1", "vol0")
 	if !canWrite(t, standing) {
@@ -243,8 +243,8 @@ func TestReloadRotatesCertificatesAndKeepsAttachments(t *testing.T) {
 }
 
 func TestInvalidReloadChangesNothingAndNamesTheCause(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--client", "db2")
-	renewed := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1", "--for-client", "db2")
+	renewed := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1")
 	s := startReloadable(t, pki, "[[nbd_tls.client]]\nname = \"db1\"\n")
 	standing := s.mustOpen(pki, "db1", "vol0")
 	// Each comes with permissions and keys that are right, and must not take effect.
@@ -306,7 +306,7 @@ func TestInvalidReloadChangesNothingAndNamesTheCause(t *testing.T) {
 
 // A missing image used to block every reload, and with it new certificates and permissions.
 func TestReloadToleratesAnAlreadyMissingImage(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--client", "db2")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1", "--for-client", "db2")
 	const missing = "[[volume]]\nname = \"vol2\"\nsize = \"1MiB\"\nimage = \"/dev/blockrepl/missing\"\n"
 	s := startReloadable(t, pki, missing+"[[nbd_tls.client]]\nname = \"db1\"\n")
 	// One that is wrong since this reload would keep the volume away at the next start.
@@ -325,7 +325,7 @@ func TestReloadToleratesAnAlreadyMissingImage(t *testing.T) {
 }
 
 func TestReloadDisconnectsOnlyRevokedClients(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--client", "db2", "--client", "reader", "--client", "backup")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1", "--for-client", "db2", "--for-client", "reader", "--for-client", "backup")
 	client := func(name, rest string) string { return "[[nbd_tls.client]]\nname = \"" + name + "\"\n" + rest }
 	s := startReloadable(t, pki, client("db1", "")+client("db2", "")+client("reader", "")+client("backup", "access = \"read-only\"\n"))
 	revoked, demoted := s.mustOpen(pki, "db1", "vol0"), s.mustOpen(pki, "db2", "vol1")
@@ -383,7 +383,7 @@ func TestReloadDisconnectsOnlyRevokedClients(t *testing.T) {
 }
 
 func TestReloadChangesTheLogLevel(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h")
+	pki := makePKI(t, "lab", "--for-server", "a=h")
 	s := startReloadable(t, pki, "")
 	// comeAndGo makes a line of level debug, and returns when it is written.
 	comeAndGo := func() {
@@ -418,12 +418,12 @@ func TestReloadChangesTheLogLevel(t *testing.T) {
 }
 
 func TestReloadNamesUnappliedSettings(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1")
 	s := startReloadable(t, pki, "")
 	if code, out, errs := runHere(t, "check", "--reload", "--config", s.conf); code != 0 || strings.Contains(out, "reload") {
 		t.Errorf("check --reload beside the running server: exit %d: %s%s", code, out, errs)
 	}
-	if code, _, errs := runHere(t, "resize", "vol1", "24MiB", "--admin", s.admin); code != 0 {
+	if code, _, errs := runHere(t, "volume", "resize", "vol1", "24MiB", "--admin", s.admin); code != 0 {
 		t.Fatalf("resize: exit %d: %s", code, errs)
 	}
 	standing := s.mustOpen(pki, "db1", "vol0")
@@ -546,11 +546,11 @@ func TestSignalsBeforeServingAndStopsDuringAReload(t *testing.T) {
 
 // A volume removed or renamed by command needs no restart once the file agrees.
 func TestReloadRespectsVolumeCommands(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1")
 	s := startReloadable(t, pki, "")
 	s.mustOpen(pki, "db1", "vol0") // waits until the volume is created
 	s.mustOpen(pki, "db1", "vol1")
-	for _, args := range [][]string{{"volume", "rename", "vol0", "db"}, {"volume", "remove", "vol1", "--yes", "--force"}} {
+	for _, args := range [][]string{{"volume", "rename", "vol0", "db"}, {"volume", "remove", "vol1", "--yes", "--disconnect", "--no-majority", "--accept-loss"}} {
 		if code, _, errs := runHere(t, append(args, "--admin", s.admin)...); code != 0 {
 			t.Fatalf("%v: exit %d: %s", args, code, errs)
 		}
@@ -577,7 +577,7 @@ func TestReloadRespectsVolumeCommands(t *testing.T) {
 
 // Changing addresses keeps existing connections and never leaves the server unreachable.
 func TestReloadMovesAddresses(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1")
 	s := startReloadable(t, pki, "")
 	standing := s.mustOpen(pki, "db1", "vol0")
 	busy, err := net.Listen("tcp", "127.0.0.1:0")

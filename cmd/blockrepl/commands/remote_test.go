@@ -67,9 +67,9 @@ func awaitAdmin(t *testing.T, admin string) {
 }
 
 func TestCommandsFromAnotherHost(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--admin", "eve", "--view", "wall")
-	foreign := makePKI(t, "lab", "--server", "a=h", "--admin", "eve")
-	other := makePKI(t, "other", "--server", "a=h")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-client", "db1", "--for-admin", "eve", "--for-viewer", "wall")
+	foreign := makePKI(t, "lab", "--for-server", "a=h", "--for-admin", "eve")
+	other := makePKI(t, "other", "--for-server", "a=h")
 	addr := commandServer(t, pki, "lab")
 	nbd, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -91,9 +91,9 @@ func TestCommandsFromAnotherHost(t *testing.T) {
 		want                             string
 	}{
 		{"an admin looks", addr, pki + "/admin-eve", "status", term.ExitOK, "vol0"},
-		{"an admin acts", addr, pki + "/admin-eve", "set vol0 keep=2GiB", term.ExitOK, "keep 2GiB"},
+		{"an admin acts", addr, pki + "/admin-eve", "volume set vol0 keep=2GiB", term.ExitOK, "keep 2GiB"},
 		{"a viewer looks", addr, pki + "/view-wall", "status", term.ExitOK, "vol0"},
-		{"a viewer acts", addr, pki + "/view-wall", "forget vol0 b", term.ExitRefused, "is for viewing only; use an admin"},
+		{"a viewer acts", addr, pki + "/view-wall", "volume member exclude vol0 b", term.ExitRefused, "is for viewing only; use an admin"},
 		{"a client of exports", addr, pki + "/client-db1", "status", term.ExitUsage, "is for a client, and not for commands"},
 		{"another CA", addr, foreign + "/admin-eve", "status", term.ExitUnreachable, "unknown authority"},
 		{"another cluster", commandServer(t, other, "other"), pki + "/admin-eve", "status", term.ExitUnreachable, "name a server of cluster lab"},
@@ -112,7 +112,7 @@ func TestCommandsFromAnotherHost(t *testing.T) {
 
 // A server that trusts another CA says so only after the handshake.
 func TestServerThatRefusesACertificateIsNamed(t *testing.T) {
-	pki, foreign := makePKI(t, "lab", "--server", "a=h", "--admin", "eve"), makePKI(t, "lab", "--admin", "eve")
+	pki, foreign := makePKI(t, "lab", "--for-server", "a=h", "--for-admin", "eve"), makePKI(t, "lab", "--for-admin", "eve")
 	ca, err := os.ReadFile(filepath.Join(pki, "ca", "ca-cert.pem"))
 	if err != nil {
 		t.Fatal(err)
@@ -128,7 +128,7 @@ func TestServerThatRefusesACertificateIsNamed(t *testing.T) {
 }
 
 func TestExpiredCertificateIsReportedBeforeConnecting(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h")
+	pki := makePKI(t, "lab", "--for-server", "a=h")
 	ca, err := cert.OpenCA(filepath.Join(pki, "ca", "ca-cert.pem"), filepath.Join(pki, "ca", "ca-key.pem"))
 	if err != nil {
 		t.Fatal(err)

@@ -212,7 +212,7 @@ func (r *bugReport) askServer(c *cli.Context) (p serverPlaces, err error) {
 		text, err := fetch(ctx, a, q[1])
 		r.add(q[0], text, err)
 	}
-	if setting, err := a.ArchiveSetting(ctx); err == nil { // a server of 0.4.0 has none, and only an admin may read it
+	if setting, err := a.ArchiveSetting(ctx); err == nil { // only an admin may read it
 		r.addArchiveSetting("archive.toml", setting.Values)
 	}
 	return p, nil

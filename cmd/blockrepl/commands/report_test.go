@@ -113,7 +113,7 @@ size = "1MiB"
 		"POST https://example.org/planted-path", "DB_PASSWORD=planted-elsewhere", `{"api_key":"planted-in-json"}`, "client db1 token=1234 is late\n",
 	}, "\n"))
 	write("blockrepl.toml", text+"pasword = \"planted-under-a-typo\"\n")
-	check("down", reportOf(t, "--config", file, "--log", log), map[string]string{"events.txt": "the server started",
+	check("down", reportOf(t, "--config", file, "--log-file", log), map[string]string{"events.txt": "the server started",
 		"log-1.txt": "client db1 token=1234 is late", "blockrepl.toml": "pasword", "missing.txt": "the server's answers"})
 
 	write("blockrepl.toml", text+"url = \"planted-without-an-end\n")
@@ -161,7 +161,7 @@ archive: endpoint "id:planted@host": want https://host:port
 	}
 	write(file, good)
 	write(log, refusals)
-	for line := range strings.Lines(reportOf(t, "--config", file, "--log", log)["log-1.txt"]) {
+	for line := range strings.Lines(reportOf(t, "--config", file, "--log-file", log)["log-1.txt"]) {
 		if strings.Contains(line, "planted") {
 			t.Errorf("the report has a secret: %s", line)
 		}

@@ -27,8 +27,8 @@ overrides this, and bars those clients; see "blockrepl volume admit". Then compa
 run "blockrepl status" and "blockrepl journal list" on each.
 
 SERVER also refuses while so many other servers of its side are away that they may have continued
-without SERVER. Start those servers, or add --accept-loss to give up the writes that only they
-hold.
+without SERVER, and if the other side has, or may have, a snapshot that SERVER lacks. Start the
+absent servers, or add --accept-loss to give up those writes and snapshots.
 
 EXAMPLES:
    blockrepl volume resolve vol0 --winner b --admin 127.0.0.1:10821
@@ -37,7 +37,7 @@ EXIT STATUS:
    0 done   1 an error   2 --winner is missing   3 refused   6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "winner", Usage: "the `SERVER` whose side is kept"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "give up writes that only absent servers of the winner's side may hold"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "give up the other side's snapshots, and writes that only absent servers may hold"},
 			disconnectFlag(), dryRunFlag(),
 		),
 		Action: adminAction(oneVolume, resolve),
@@ -50,7 +50,7 @@ func resolve(c *cli.Context, a *client.Client) error {
 		return term.Usagef("volume resolve: choose the side to keep with --winner SERVER")
 	}
 	var r client.PromoteReport
-	return command(c, a.Resolve, c.Args().First(), client.ResolveRequest{Keep: keep, DryRun: c.Bool("dry-run"), AcceptLoss: c.Bool("accept-loss"), Force: forced(c, "disconnect")}, &r, func(w io.Writer) {
+	return command(c, a.Resolve, c.Args().First(), client.ResolveRequest{Keep: keep, DryRun: c.Bool("dry-run"), AcceptLoss: c.Bool("accept-loss"), Disconnect: c.Bool("disconnect")}, &r, func(w io.Writer) {
 		fmt.Fprintf(w, would(c, "%s keeps the side of %s; the others set theirs aside and follow it\n", "%s would keep the side of %s; the others would set theirs aside\n"), c.Args().First(), keep)
 		showInSync(w, r.InSync, r.Warning)
 	})

@@ -33,8 +33,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "accept-loss", Usage: "give up the copies of unreachable and removed volumes on SERVER"}),
 		Action: adminAction(exactly("SERVER"), func(c *cli.Context, a *client.Client) error {
 			var r client.RetireReport
-			force := forced(c, "no-majority", "accept-loss")
-			q := client.RetireRequest{Server: c.Args().First(), DryRun: c.Bool("dry-run"), Force: force, NoMajority: only(c, "no-majority", force), AcceptLoss: only(c, "accept-loss", force)}
+			q := client.RetireRequest{Server: c.Args().First(), DryRun: c.Bool("dry-run"), NoMajority: c.Bool("no-majority"), AcceptLoss: c.Bool("accept-loss")}
 			return clusterCommand(c, a.Retire, q, &r, func(w io.Writer) {
 				fmt.Fprintf(w, "server %s %s\n", r.Server, would(c, "is out of the cluster; stop blockrepl on its host", "would be retired"))
 				warn(w, r.Warning)

@@ -57,9 +57,7 @@ var scenes = []scene{
 		s.write(0, "db")
 	}},
 	{"second site", 4, func(s *stage) {
-		for i := range s.Servers {
-			s.Kill(i)
-		}
+		s.KillAll()
 		s.open(s.T, "two", 3)
 		s.do("backup follow "+s.bucket.At(0).String()+" db far", 0, "")
 		s.do("volume create own 1MiB --servers a", 0, "")

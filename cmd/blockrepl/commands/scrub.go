@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
@@ -153,7 +154,7 @@ func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
 		f.Next = "check the disk of " + strings.Join(wrong, " and ")
 	default:
 		f.Err = fmt.Errorf("volume scrub %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ"))
-		f.Next = cmp.Or(r.Next, "blockrepl status "+r.Volume)
+		f.Next = cmp.Or(r.Next, finding.Run("status", r.Volume).Text)
 	}
 	return f
 }
@@ -170,7 +171,7 @@ func uncheckedFailure(r *client.VerifyReport) error {
 		return nil
 	}
 	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("volume scrub %s: the data on %s was not checked", r.Volume, strings.Join(unchecked, " and ")),
-		Next: fmt.Sprintf("`blockrepl status %s` shows why; scrub again once all copies are in sync", r.Volume)}
+		Next: fmt.Sprintf("`%v` shows why; scrub again once all copies are in sync", finding.Run("status", r.Volume))}
 }
 
 // showScrub prints the report of a scrub, or of its dry run.

@@ -26,7 +26,7 @@ func TestVerifyOfAllVolumesDecidesNoTie(t *testing.T) {
 		}
 		answering(client.VerifyReport{Volume: "vol0", DifferentBytes: 4096, Repaired: true})(w, r)
 	})
-	if code, _, errs := runHere(t, "verify", "--all", "--repair", "--admin", admin); code != term.ExitOK {
+	if code, _, errs := runHere(t, "volume", "scrub", "--all", "--repair", "--admin", admin); code != term.ExitOK {
 		t.Errorf("exit status %d after a repair: %s", code, errs)
 	}
 }
@@ -34,7 +34,7 @@ func TestVerifyOfAllVolumesDecidesNoTie(t *testing.T) {
 func TestVerifyFailsIfACopyWasNotChecked(t *testing.T) {
 	copies := []client.VerifiedCopy{{Server: "a"}, {Server: "b", Skipped: "its copy is failed"}}
 	for _, r := range []client.VerifyReport{{Copies: copies}, {Copies: copies, DifferentBytes: 4096, Repaired: true}} {
-		code, _, errs := runHere(t, "verify", "vol0", "--repair", "--admin", adminServer(t, answering(r)))
+		code, _, errs := runHere(t, "volume", "scrub", "vol0", "--repair", "--admin", adminServer(t, answering(r)))
 		if code != term.ExitUnhealthy || !strings.Contains(errs, "the data on b was not checked") {
 			t.Errorf("exit status %d for %+v: %s", code, r, errs)
 		}

@@ -45,7 +45,7 @@ func TestServeReportsReadinessServesAndStops(t *testing.T) {
 	}{
 		{[]string{"status", "--admin", admin}, 0, "healthy"},
 		{[]string{"journal", "list", "--admin", admin}, 0, "vol0"},
-		{[]string{"journal", "show", "--admin", admin, "vol0", "--json", "--data"}, 0, `"kind":"write","offset":4096`},
+		{[]string{"journal", "show", "--admin", admin, "vol0", "--json", "--payload"}, 0, `"kind":"write","offset":4096`},
 		{[]string{"journal", "verify", "--admin", admin, "vol0"}, 0, "good"},
 		{[]string{"journal", "list", data}, 1, "ask that: use --admin"},
 		{[]string{"journal", "show", "--admin", admin, "vol0", "9999"}, 1, "no record 9999; it keeps 1 to"},
@@ -56,9 +56,9 @@ func TestServeReportsReadinessServesAndStops(t *testing.T) {
 		{[]string{"journal", "dump", "--admin", admin, "vol0", "--output", filepath.Join(dir, "q")}, 0, ""},
 		{[]string{"check", "--cluster", "lab", "--id", "a", "--data", data}, 2, "its server is running"},
 		{[]string{"status", "nosuch", "--admin", admin}, 1, "no volume"},
-		{[]string{"promote", "nosuch", "--admin", admin}, 1, "its volumes are: vol0"},
-		{[]string{"resize", "vol0", "128MiB", "--admin", admin}, 0, "128MiB"},
-		{[]string{"set", "vol0", "keep=2GiB", "--admin", admin}, 0, "on_degraded suspend, keep 2GiB"},
+		{[]string{"volume", "promote", "nosuch", "--admin", admin}, 1, "its volumes are: vol0"},
+		{[]string{"volume", "resize", "vol0", "128MiB", "--admin", admin}, 0, "128MiB"},
+		{[]string{"volume", "set", "vol0", "keep=2GiB", "--admin", admin}, 0, "on_degraded suspend, keep 2GiB"},
 	} {
 		code, out, errs := runHere(t, tt.args...)
 		if code != tt.code || !strings.Contains(out+errs, tt.want) {
@@ -167,10 +167,21 @@ func TestServeTakesSocketsFromSystemd(t *testing.T) {
 		defer f.Close()
 		files = append(files, f)
 	}
+	port, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer port.Close()
+	f, err := port.File()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	files = append(files, f)
 	ctx, cancel := context.WithTimeout(t.Context(), cmdtest.Timeout)
 	defer cancel()
 	// The shell knows its own pid, which the program keeps.
-	cmd := exec.CommandContext(ctx, "sh", "-c", `LISTEN_PID=$$ LISTEN_FDS=2 LISTEN_FDNAMES=nbd:admin exec blockrepl serve "$@"`, "sh",
+	cmd := exec.CommandContext(ctx, "sh", "-c", `LISTEN_PID=$$ LISTEN_FDS=3 LISTEN_FDNAMES=nbd:admin:nbd exec blockrepl serve "$@"`, "sh",
 		"--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"), "--nbd", "unix:/nonexistent/nbd", "--admin", "unix:/nonexistent/admin",
 		"--peers", "127.0.0.1:0", "--volume", "vol0 size=1MiB")
 	cmd.Env = append(withoutOwnEnv(os.Environ()), "NOTIFY_SOCKET="+notify)
@@ -185,6 +196,14 @@ func TestServeTakesSocketsFromSystemd(t *testing.T) {
 		t.Fatalf("message %q; log: %s", got, log.String())
 	}
 	writeBlock(t, filepath.Join(dir, "nbd"), 1)
+	conn, err := net.Dial("tcp", port.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if _, err := nbdtest.NewClient(conn, nbdtest.FixedNewstyle); err != nil {
+		t.Errorf("the port on loopback: %v", err)
+	}
 	if code, out, errs := runHere(t, "status", "--admin", "unix:"+filepath.Join(dir, "admin")); code != 0 {
 		t.Errorf("status: exit %d: %s%s", code, out, errs)
 	}
@@ -283,7 +302,7 @@ func TestDevRunsThreeServersAndStopsThem(t *testing.T) {
 		runUntil(t, "healthy", "status", "vol0", "--admin", addr)
 	}
 	// A switchover: nothing is lost, the other answers.
-	runUntil(t, "b is master of vol0", "promote", "vol0", "--admin", admins[1])
+	runUntil(t, "b is master of vol0", "volume", "promote", "vol0", "--admin", admins[1])
 	// Bug: with the last one dev ended, too, and took the data along.
 	for i, id := range devIDs {
 		if err := syscall.Kill(pids[i], syscall.SIGKILL); err != nil {

@@ -3,7 +3,6 @@ package commands
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -15,7 +14,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/urfave/cli/v2"
 )
 
@@ -121,10 +122,6 @@ func cordonServers(c *cli.Context, a *client.Client) error {
 	}
 	var out cordonOutcome
 	out.CordonReport, err = askOnce(c, a.Cordon, q)
-	// An older server answers the unknown route without an error code.
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
-		return &client.CommandError{Text: "the server runs an older version, which knows no cordons", Next: "upgrade it, or ask another", Code: client.CodeRefused}
-	}
 	if err != nil {
 		return err
 	}
@@ -150,7 +147,7 @@ func (o *cordonOutcome) awaitMasters(ctx context.Context, a *client.Client, st *
 	for o.findMasters(st); wait && len(o.Leaving) > 0; o.findMasters(st) {
 		if !clock.Sleep(ctx, poll) {
 			return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("the masters of %s have not left the cordoned server yet", someOf(o.Leaving)),
-				Next: "repeat the command to wait longer; `blockrepl status` shows what holds the masters up"}
+				Next: "repeat the command to wait longer; `" + finding.Run("status").Text + "` shows what holds the masters up"}
 		}
 		if now, err := a.ClusterStatus(ctx, ""); err == nil {
 			*st = now
@@ -186,9 +183,9 @@ func (o *cordonOutcome) findMasters(st *client.ClusterStatus) {
 func (o *cordonOutcome) print(c *cli.Context, w io.Writer, st *client.ClusterStatus, undo bool) {
 	is := would(c, "is", "would be")
 	for _, s := range o.Servers {
-		text := cmp.Or(s.Text(), "open to new copies")
+		text := cmp.Or(wording.CordonText(s.Cordon), "open to new copies")
 		if undo && s.Cordoned {
-			text = "still cordoned; to end that: blockrepl server uncordon " + s.Server
+			text = "still cordoned; to end that: " + finding.Run("server uncordon", s.Server).Text
 		}
 		fmt.Fprintf(w, "%s %s %s\n", s.Server, is, text)
 	}
@@ -208,7 +205,7 @@ func (o *cordonOutcome) print(c *cli.Context, w io.Writer, st *client.ClusterSta
 		fmt.Fprintf(w, "the shares of %s would move, if other gateways can take over\n", someOf(held))
 	}
 	if len(o.SharesLeft) > 0 {
-		fmt.Fprintf(w, "warning: the shares of %s stay, since no other gateway can take over now; see `blockrepl share list`\n", someOf(o.SharesLeft))
+		fmt.Fprintf(w, "warning: the shares of %s stay, since no other gateway can take over now; see `%v`\n", someOf(o.SharesLeft), finding.Run("share list"))
 	}
 	if len(o.Stopping) > 0 {
 		fmt.Fprintf(w, "warning: %s cannot serve during the server's absence\n", someOf(o.Stopping))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -70,12 +71,6 @@ func drainServer(c *cli.Context, a *client.Client) error {
 	case err != nil:
 		return err
 	case q.DryRun && !undo:
-		if len(r.Removed) == 0 { // a server of release 0.5.0 never lists them
-			r.Removed, err = removedOn(c, a, q.Server)
-		}
-		if err != nil {
-			return err
-		}
 		if len(r.Removed) > 0 && !c.Bool("json") {
 			fmt.Fprintf(c.App.Writer, "%s keeps %s; a drain does not move those\n", q.Server, removedText(r.Removed))
 		}
@@ -83,7 +78,7 @@ func drainServer(c *cli.Context, a *client.Client) error {
 	case undo:
 		return conclude(c, r, q.Server+would(c, " accepts", " would accept")+" volumes again", nil)
 	case c.Bool("no-wait"):
-		return conclude(c, r, q.Server+" is being drained; to watch: blockrepl server drain "+q.Server, nil)
+		return conclude(c, r, q.Server+" is being drained; to watch: "+finding.Run("server drain", q.Server).Text, nil)
 	}
 	r, err = followMoves(c, a, q.Server, func(*client.CopyMove) bool { return true })
 	if err == nil {

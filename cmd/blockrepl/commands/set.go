@@ -1,13 +1,13 @@
 package commands
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
@@ -22,23 +22,27 @@ func setCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "set",
 		Usage:     "change options of a volume",
-		UsageText: "blockrepl volume set VOLUME KEY=VALUE... [--dry-run] [--yes] [--admin ADDR]",
+		UsageText: "blockrepl volume set VOLUME KEY=VALUE... [--dry-run] [--accept-loss] [--admin ADDR]",
 		Description: `Asks the master of VOLUME to change its options, on all servers at once. The options in the
 configuration count only when a volume is created. Most can be turned off with KEY=off.
 
 ` + settableHelp() + `
+With copies=N the cluster chooses servers that get or lose a copy. Two copies get a witness, and
+a witness is the first to get a third copy. New copies are filled after the command has ended.
+The last copy of a named snapshot is never dropped, and copies=1 is confirmed like a loss.
+
 Existing members follow tags and apart at the next "blockrepl server balance --move-copies".
 Every server in sync must answer, and more than half of all. With on_degraded=majority a server
 that does not answer is first taken out of the in-sync set.
 
 A shorter history, or a schedule that keeps fewer snapshots, deletes the older ones. The command
-then says what it deletes, and on a terminal it asks for the volume's name. Without a terminal it
-continues, unless a value looks like a typo, such as history=12M for twelve months; that needs
---yes.
+then says what it deletes. On a terminal it asks for the volume's name; elsewhere it needs
+--accept-loss.
 
 EXAMPLES:
    blockrepl volume set vol0 on_degraded=majority
    blockrepl volume set vol0 keep=32GiB --admin 127.0.0.1:10821
+   blockrepl volume set vol0 copies=3 --dry-run
    blockrepl volume set vol0 history=24h
    blockrepl volume set vol0 snapshots=hourly:24,daily:7,weekly:4
    blockrepl volume set vol0 iops=2000 bandwidth=100MiB
@@ -46,7 +50,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage   3 refused   6 the server does not answer`,
-		Flags:  adminFlags(dryRunFlag(), yesFlag()),
+		Flags:  adminFlags(dryRunFlag(), yesFlag(), acceptLossFlag("history, snapshots or redundancy")),
 		Action: adminAction(arguments{2, math.MaxInt, "VOLUME and KEY=VALUE"}, set),
 	}
 }
@@ -56,7 +60,7 @@ func settableHelp() string {
 	const column, width = 15, 97
 	var b strings.Builder
 	for _, o := range option.All {
-		if option.Settable(o) {
+		if option.Changeable(o) {
 			lines := term.Wrap(o.Help, width-column)
 			fmt.Fprintf(&b, "  %-*s%s\n", column-2, o.Name, strings.Join(lines, "\n"+strings.Repeat(" ", column)))
 		}
@@ -70,81 +74,27 @@ func set(c *cli.Context, a *client.Client) error {
 		return term.Usagef("volume set: %w", err)
 	}
 	warn(c.App.ErrWriter, in.Warnings...)
-	note, err := confirmDeletion(c, a, &in)
-	if err != nil {
-		return err
-	}
-	request := in.Values.Set()
-	request.DryRun = c.Bool("dry-run")
+	var request client.VolumeResource
+	option.Fill(&request, in.Values)
 	var r client.SetReport
-	err = command(c, a.Set, c.Args().First(), request, &r, func(w io.Writer) {
-		text := notableOptions(&r, option.Keep).With(in.Values).String()
-		if invocationOf(c).oldSpelling {
-			text = releasedSetText(&r, in.Values)
+	err = acceptingLoss(c, c.Args().First(), func(accept bool) error {
+		patch := func(ctx context.Context, volume string, q client.VolumeResource) (client.SetReport, error) {
+			v, err := a.PatchVolume(ctx, volume, q, client.ChangeFlags{DryRun: c.Bool("dry-run"), AcceptLoss: accept})
+			return v.Options(), err
 		}
-		fmt.Fprintf(w, "%s%s %s\n", r.Volume, would(c, ":", " would have:"), text)
+		return command(c, patch, c.Args().First(), request, &r, func(w io.Writer) {
+			text := notableOptions(&r, option.Keep).With(in.Values).String()
+			fmt.Fprintf(w, "%s%s %s\n", r.Volume, would(c, ":", " would have:"), text)
+			term.PrintLines(w, r.Members)
+			if r.Loss != "" {
+				fmt.Fprintf(w, "%s: this %s %s\n", r.Volume, would(c, "deletes", "would delete"), r.Loss)
+			}
+		})
 	})
-	if err == nil {
-		fmt.Fprint(noteWriter(c), note)
-	}
 	if err == nil && (request.Tags != nil || request.Apart != nil || request.HealAfterSeconds != nil) {
 		warnUnhealable(c, a, &r)
 	}
 	return err
-}
-
-// confirmDeletion works out which snapshots and history the new option values would delete, and asks the user first.
-// Without a terminal it demands --yes only if the value of history looks like a typo, because scripts written for 0.4.0
-// do not pass --yes. If it does not ask, it returns a note on the deletion for the caller to print.
-func confirmDeletion(c *cli.Context, a *client.Client, in *option.Input) (note string, err error) {
-	if !in.Values.MayDelete() {
-		return "", nil
-	}
-	volume := c.Args().First()
-	ctx, cancel := untilTimeout(c)
-	defer cancel()
-	list, err := a.Bookmarks(ctx, volume)
-	if err != nil {
-		return "", err
-	}
-	loss := in.Values.Loss(&list, time.Now())
-	if loss == "" {
-		return "", nil
-	}
-	note = fmt.Sprintf("%s: this %s %s\n", volume, would(c, "deletes", "would delete"), loss)
-	if c.Bool("yes") || c.Bool("dry-run") || !term.IsTerminal(c.App.Reader) && !in.IsSlip(option.History) {
-		return note, nil
-	}
-	cancel() // stop catching Ctrl-C, so that it can interrupt the prompt
-	fmt.Fprint(c.App.ErrWriter, note)
-	return "", confirm(c, "Type the name of the volume to continue:", volume)
-}
-
-// noteWriter returns the stream for the note on what `volume set` deletes. It avoids standard error where it can,
-// because scripts take any output there for a failure.
-func noteWriter(c *cli.Context) io.Writer {
-	switch {
-	case invocationOf(c).oldSpelling:
-		return term.Remarks(c.App.ErrWriter)
-	case c.Bool("json"):
-		return c.App.ErrWriter
-	}
-	return c.App.Writer
-}
-
-// releasedSetText formats the result of `volume set` as release 0.3.0 did: it lists related options together, and the
-// label only if the command has set it.
-func releasedSetText(r *client.SetReport, given option.Values) string {
-	always := []string{option.Keep}
-	if r.Settings != nil || given[option.Snapshots]+given[option.ScrubEvery]+given[option.Follow] != "" {
-		always = append(always, option.Snapshots, option.ScrubEvery, option.Follow)
-	}
-	if r.Placement != nil {
-		always = append(always, option.HealAfter)
-	}
-	shown := notableOptions(r, always...)
-	delete(shown, option.Label)
-	return strings.Replace(shown.With(given).String(), ", snapshots ", ", bookmarks ", 1)
 }
 
 // warnUnhealable warns if a volume's new options leave no server to heal it. They are not refused, because the
@@ -171,14 +121,14 @@ func warnUnhealable(c *cli.Context, a *client.Client, r *client.SetReport) {
 func parseSet(words []string) (in option.Input, err error) {
 	for _, word := range option.JoinLists(words) {
 		key, value, paired := strings.Cut(word, "=")
-		switch o, keys := option.Find(key), option.Names(option.Settable); {
+		switch o, keys := option.Find(key), option.Names(option.Changeable); {
 		case !paired:
 			err = fmt.Errorf("%q: use KEY=VALUE, such as on_degraded=majority, and put a value with spaces in quotes", word)
 		case strings.EqualFold(key, "size"):
 			err = errors.New(`the size is changed by "blockrepl volume resize"`)
 		case o == nil:
 			err = fmt.Errorf("unknown option %q%s; you can set: %s", key, term.DidYouMean(key, keys), strings.Join(keys, ", "))
-		case !option.Settable(o):
+		case !option.Changeable(o):
 			err = o.CheckSettable()
 		default:
 			err = in.Add(key, value)

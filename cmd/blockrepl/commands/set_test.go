@@ -17,11 +17,11 @@ func TestSetAndStatusWarnOfATagThatNoDiskHas(t *testing.T) {
 	c.start("a")
 	runUntil(t, "healthy", "volume", "list", "--admin", c.servers["a"].admin)
 	const warning = "no disk has the tag SSD"
-	c.do("a", "set vol0 tags=SSD", term.ExitOK, warning, "blockrepl volume set vol0 tags=")
+	c.do("a", "volume set vol0 tags=SSD", term.ExitOK, warning, "blockrepl volume set vol0 tags=")
 	c.do("a", "status", term.ExitOK, warning)
 	c.do("a", "status vol0", term.ExitOK, warning)
-	c.do("a", "set vol0 tags=off apart=rack", term.ExitOK, "no server has the label rack")
-	if out := c.do("a", "set vol0 apart=off", term.ExitOK) + c.do("a", "status", term.ExitOK); strings.Contains(out, "lost copy") {
+	c.do("a", "volume set vol0 tags=off apart=rack", term.ExitOK, "no server has the label rack")
+	if out := c.do("a", "volume set vol0 apart=off", term.ExitOK) + c.do("a", "status", term.ExitOK); strings.Contains(out, "lost copy") {
 		t.Errorf("the warning stays: %s", out)
 	}
 }
@@ -36,7 +36,7 @@ func TestCommandsTakeOptionsAsTypedAndWarnOfSlips(t *testing.T) {
 	c.do("a", "snapshot create db@gold", term.ExitOK)
 	c.do("a", "volume clone db@gold test --iops OFF --history 1d12h --scrub-every never", term.ExitOK)
 	c.do("a", "volume set test keep=1g", term.ExitOK, "keep 1GiB, history 36h, scrub_every off, follow master, bandwidth 100000256B/s")
-	c.do("a", "volume set db copies=2", term.ExitUsage, "blockrepl volume member")
+	c.do("a", "volume set db servers=a,b", term.ExitUsage, "blockrepl volume member")
 	c.do("a", "volume create more 1M --servers a --copies 1", term.ExitUsage, "either name the servers")
 }
 
@@ -63,16 +63,34 @@ func TestSetSaysWhatItDeletesAndAsksOnATerminal(t *testing.T) {
 		if out := o.do("volume set vol0 history=unlimited", term.ExitOK, "history 366d"); strings.Contains(out, "delete") {
 			o.T.Errorf("a longer history: %s", out)
 		}
-		o.do("volume set vol0 history=off --dry-run", term.ExitOK, "vol0: this would delete the whole history")
-		o.do("volume set vol0 history=12M", term.ExitUsage, "add --yes")
-		if code, out := typing("no", "volume set vol0 history=11m"); code != term.ExitRefused || !strings.Contains(out, "this deletes the history from") {
+		o.do("volume set vol0 history=off --dry-run", term.ExitRefused, "this deletes the whole history")
+		o.do("volume set vol0 history=off --dry-run --accept-loss", term.ExitOK, "vol0: this would delete the whole history")
+		o.do("volume set vol0 history=12min --yes", term.ExitRefused, "add --accept-loss")
+		o.do("volume set vol0 history=12M --accept-loss", term.ExitUsage, "type 12min or 12mo")
+		if code, out := typing("no", "volume set vol0 history=11min"); code != term.ExitRefused || !strings.Contains(out, "this deletes the history from") {
 			o.T.Errorf("exit %d, want a refusal: %s", code, out)
 		}
 		wantHistory(366 * 24 * time.Hour)
-		if code, out := typing("vol0", "volume set vol0 history=11m"); code != term.ExitOK {
+		if code, out := typing("vol0", "volume set vol0 history=11min"); code != term.ExitOK {
 			o.T.Errorf("exit %d: %s", code, out)
 		}
 		wantHistory(11 * time.Minute)
-		o.do("volume set vol0 history=off", term.ExitOK, "vol0: this deletes the whole history")
+		o.do("volume set vol0 history=off --accept-loss", term.ExitOK, "vol0: this deletes the whole history")
+	})
+}
+
+func TestSetChangesTheNumberOfCopies(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.do("volume create db 1MiB --servers b", 0, "")
+		o.do("volume set db copies=2 --dry-run", 0, "would be a witness")
+		o.do("volume set db copies=3 label=x", 0, "copies 3")
+		o.settle()
+		o.do("volume list --name db", 0, "in sync: a b c")
+		o.do("volume set db copies=0", term.ExitUsage, "copies")
+		o.do("volume set db copies=4", term.ExitRefused, "cannot have 4 copies")
+		o.do("volume set db --copies 2 --json", 0, `"member_changes"`)
+		o.settle()
+		o.do("volume set db copies=1", term.ExitRefused, "--accept-loss")
+		o.do("volume set db copies=1 --accept-loss", 0, "on_degraded suspend")
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/setup"
@@ -37,6 +37,9 @@ servers a, b, c and so on. For each other host it writes a file with that host's
 configuration and keys. "setup --from FILE" installs it there; "-" reads it from a pipe,
 such as ssh.
 
+Each host's server keeps its volumes on the empty disks that are mounted at /srv/blockrepl, if
+there are any. If one of them holds files, name the disks with --disk. Nothing is formatted.
+
 Servers speak TLS with each other, and accept NBD clients only from their own host. Every
 server exports every volume. Name each host that only uses volumes with --door: its server
 stores nothing. For clients that cannot run a door, --open-nbd opens port 10809, and anyone
@@ -54,7 +57,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage, or something would be overwritten`,
-		Flags: []cli.Flag{
+		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "size", Usage: "`SIZE` of the volume, such as 100GiB; it can grow later"},
 			&cli.StringFlag{Name: "volume", Value: "vol0", Usage: "the volume's `NAME`"},
 			&cli.BoolFlag{Name: "no-volume", Usage: "create no volume"},
@@ -64,7 +67,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "open-nbd", Usage: "accept NBD clients from other hosts, on every server that is not a door"},
 			&cli.StringFlag{Name: "from", Usage: "install the `FILE` that setup on the first host made for this host"},
 			dryRunFlag(),
-		},
+		}, newDiskFlags()...),
 		Action: runSetup,
 	}
 }
@@ -78,7 +81,7 @@ func runSetup(c *cli.Context) error {
 		if c.IsSet("dir") {
 			dir = c.String("dir")
 		}
-		return setupFrom(c.App.Writer, from, dir, c.Bool("dry-run"))
+		return setupFrom(c.App.Writer, from, dir, diskChoice(c), c.Bool("dry-run"))
 	}
 	p := &setup.Plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), OpenNBD: c.Bool("open-nbd"), Systemd: setup.UnderSystemd()}
 	addresses := c.Args().Slice()
@@ -114,6 +117,9 @@ func runSetup(c *cli.Context) error {
 	if err := p.SetHosts(addresses, c.StringSlice("door")); err != nil {
 		return err
 	}
+	if p.Disks, err = diskChoice(c).Choose(p.Hosts[0].Door); err != nil {
+		return err
+	}
 	return writeSetup(c.App.Writer, p, c.Bool("dry-run"))
 }
 
@@ -130,20 +136,28 @@ func writeSetup(w io.Writer, p *setup.Plan, dryRun bool) error {
 	return nil
 }
 
-func setupFrom(w io.Writer, path, dir string, dryRun bool) error {
+func setupFrom(w io.Writer, path, dir string, choice setup.DiskChoice, dryRun bool) error {
 	piped := path == "-"
 	if piped {
 		path = "/dev/stdin"
 	}
-	cfg, configFile, err := setup.InstallBundle(path, dir, dryRun)
+	cfg, configFile, err := setup.InstallBundle(path, dir, choice, dryRun)
 	if err != nil {
 		return err
 	}
+	verb := "wrote"
 	if dryRun {
-		_, err := fmt.Fprintf(w, "would write %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
-		return err
+		verb = "would write"
 	}
-	fmt.Fprintf(w, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
+	fmt.Fprintf(w, "%s %s and the keys beside it: server %s of cluster %s\n", verb, configFile, cfg.ID, cfg.Cluster)
+	var paths []string
+	for _, d := range cfg.Disks {
+		paths = append(paths, d.Path+d.Pool)
+	}
+	printTakenDisks(w, paths)
+	if dryRun {
+		return nil
+	}
 	if !piped || dir != "" { // otherwise setup on the first host has printed the start command
 		fmt.Fprintf(w, "\nnext, here:\n   %s\n", startCommand(configFile))
 	}
@@ -162,10 +176,10 @@ func startCommand(config string) string {
 func printNextSteps(w io.Writer, p *setup.Plan) {
 	configFile := p.ConfigFile()
 	volume := "no volume"
-	last := "create a volume, or restore those of a lost cluster:\n   blockrepl volume create NAME SIZE\n   blockrepl backup restore --all --archive URL --key FILE"
+	last := "create a volume, or restore those of a lost cluster:\n   " + finding.Run("volume create", "NAME", "SIZE").Text + "\n   " + finding.Run("backup restore", "--all", "--archive", "URL", "--key", "FILE").Text
 	if p.Volume != "" {
 		volume = fmt.Sprintf("volume %s with %s", p.Volume, p.Size)
-		last = "wait until the volume is healthy:\n   blockrepl status --watch"
+		last = "wait until the volume is healthy:\n   " + finding.Run("status", "--watch").Text
 	}
 	fmt.Fprintf(w, "wrote %s and the keys beside it: cluster %s, %s\n", configFile, p.Cluster, volume)
 	if cfg := config.Default(); cfg.ReadFile(configFile) == nil {
@@ -178,9 +192,7 @@ func printNextSteps(w io.Writer, p *setup.Plan) {
 		fmt.Fprintf(w, "note: %s has the keys of the CA and of all servers: once they run, move it to a safe place\n", p.Certs())
 	}
 	printClientNote(w, p, p.Hosts[0])
-	if self := p.Hosts[0]; !self.Door {
-		printDiskSections(w, setup.FindDisks(), &client.JoinReport{Cluster: p.Cluster, Server: self.ID}, configFile)
-	}
+	printTakenDisks(w, p.DiskPaths())
 	fmt.Fprintln(w, "\nnext, here:")
 	for _, h := range p.Hosts[1:] {
 		there := "blockrepl setup --from -"

@@ -54,7 +54,7 @@ serves it within a minute, the share is removed again. The address must be free,
 of the gateways. Only the clients that --allow or --initiator names may use the share.
 
 VOLUME must have no client. For NFS it must begin with an ext4 or XFS file system, or be all
-zeroes; the gateway then formats it. No server may still run release 0.4.0.
+zeroes; the gateway then formats it.
 
 ` + shareRuleHelp + `
 
@@ -62,10 +62,8 @@ zeroes; the gateway then formats it. No server may still run release 0.4.0.
 
 --serial and --target give the share the identity of an earlier one, so that the clients of that
 share recognize their disk or their files. Never let a client reach two shares with one serial.
-If the data differs now, as after a rollback, unmount and log out on those clients, and then add
---clients-stopped. Without that flag, the command is refused if the share was removed under its
-clients, and warns otherwise. Stop the clients of a dormant share first too. For a dormant iSCSI
-or NVMe share, the command listens for 20 seconds, and is refused if a client tries to connect.
+An earlier share's serial or target always needs --clients-stopped: first unmount and log out on
+all its clients, because a client that continues with its cache can corrupt the data.
 
 EXAMPLES:
    blockrepl share create files --nfs --address 10.0.0.200/24 --allow 10.0.0.0/24
@@ -223,7 +221,7 @@ func shareMove(c *cli.Context, a *client.Client) error {
 func shareRemove(c *cli.Context, a *client.Client) error {
 	q := client.RemoveShareRequest{Disconnect: c.Bool("disconnect"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	var r client.ShareReport
-	return command(c, a.RemoveShare, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, a.DeleteShare, c.Args().First(), q, &r, func(w io.Writer) {
 		fmt.Fprintf(w, "share %s (%s) %s removed; the volume keeps its data\n", r.Volume, sharetext.Summary(&r.Share), would(c, "is", "would be"))
 		if !q.DryRun && !sharespec.IsForNodes(&r.Share) { // the CSI driver creates such a share by itself
 			fmt.Fprintln(w, sharetext.Removed(&r.ShareStatus).Text)

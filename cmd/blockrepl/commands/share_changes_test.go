@@ -17,7 +17,7 @@ func TestChangesThatWouldBreakATakeoverAreRefusedOrWarnedOf(t *testing.T) {
 		first, second := " --chap-file "+secretFile(t, "esx first-secret-123"), " --chap-file "+secretFile(t, "esx other-secret-456")
 		o.do("volume create vm1 1MiB", 0, "")
 		o.do("share create vm1 --block-size 4096"+asISCSI+first, 0, "")
-		o.do("volume resize vm1 2097664", term.ExitRefused, "such as 2101248")
+		o.do("volume resize vm1 2097664", term.ExitRefused, "such as 3MiB")
 		o.do("volume resize vm1 2101248", 0, "")
 
 		g.Clients = []netip.Addr{netip.MustParseAddr("10.0.0.17")}
@@ -37,7 +37,7 @@ func TestChangesThatWouldBreakATakeoverAreRefusedOrWarnedOf(t *testing.T) {
 
 		g.Clients = []netip.Addr{netip.MustParseAddr("10.0.0.18")}
 		o.do("share stop vm1 --disconnect", 0, "")
-		o.do("share set vm1"+second, 0, "lock out 10.0.0.18")
+		o.do("share set vm1"+second, 0, "lock out any client that waits")
 	})
 }
 
@@ -58,7 +58,8 @@ func TestActivationOfAStandbyMakesTheSourcesShareDormant(t *testing.T) {
 		o.do("events --json", 0, "the share is dormant")
 		o.do(create, term.ExitRefused, "another cluster has taken over")
 		o.do("backup activate vm1 --accept-loss", 0, create)
-		o.do(create, 0, "is created")
+		o.do(create, term.ExitRefused, "--clients-stopped")
+		o.do(create+" --clients-stopped", 0, "is created")
 	})
 }
 
@@ -110,7 +111,7 @@ func TestNoInitiatorGetsTwoDisksWithOneWWN(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.FakeGateways()
 		const initiator = " --initiator iqn.2026-01.com.example:"
-		serial := " --serial " + strings.Repeat("a", 24)
+		serial := " --clients-stopped --serial " + strings.Repeat("a", 24)
 		second := "share create two --iscsi --address 10.0.0.202/24" + serial
 		o.do("volume create one 1MiB", 0, "")
 		o.do("volume create two 1MiB", 0, "")

@@ -38,7 +38,7 @@ func shareAccessFlags() []cli.Flag {
 }
 
 func clientsStoppedFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "clients-stopped", Usage: "the clients that were left waiting have unmounted the share"}
+	return &cli.BoolFlag{Name: "clients-stopped", Usage: "all earlier clients, also suspended ones, have unmounted the share"}
 }
 
 func createShareRequest(c *cli.Context) (q client.CreateShareRequest, err error) {

@@ -234,7 +234,7 @@ func (s *statusResponse) shareLines(p *page) (lines []string) {
 	}
 	lines = p.shareTable(shown)
 	if len(shown) < len(s.Shares) {
-		lines = append(lines, term.Count(uint64(len(s.Shares)), "share")+" in all; to list them: blockrepl share list")
+		lines = append(lines, term.Count(uint64(len(s.Shares)), "share")+" in all; to list them: "+finding.Run("share list").Text)
 	}
 	lines = append(lines, p.shareNotes(s.Shares)...)
 	var dormant []string
@@ -244,7 +244,7 @@ func (s *statusResponse) shareLines(p *page) (lines []string) {
 		}
 	}
 	if len(dormant) > 0 {
-		lines = append(lines, p.note("", "hint for "+someOf(dormant)+": the volume has a dormant share, which is not served here; see: blockrepl share list", "")...)
+		lines = append(lines, p.note("", "hint for "+someOf(dormant)+": the volume has a dormant share, which is not served here; see: "+finding.Run("share list").Text, "")...)
 	}
 	return lines
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -56,7 +57,7 @@ func shareStop(c *cli.Context, a *client.Client) error {
 		if r.Already {
 			verb = "is stopped already"
 		}
-		fmt.Fprintf(w, "share %s %s; to serve it again: blockrepl share start %[1]s\n", r.Volume, verb)
+		fmt.Fprintf(w, "share %s %s; to serve it again: %v\n", r.Volume, verb, finding.Run("share start", r.Volume))
 	})
 }
 

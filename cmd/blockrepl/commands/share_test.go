@@ -97,7 +97,7 @@ func TestSpaceOfAShareIsShownOnceItsGatewayReportsIt(t *testing.T) {
 		g := o.FakeGateways()
 		o.do("volume create files 16MiB --servers b,a,c", 0, "")
 		o.do("share create files"+asNFS, 0, "")
-		// A gateway of 0.5.0 reports no space, and zeroes would look like a full share.
+		// The gateway has reported no space yet, and zeroes would look like a full share.
 		seen := o.do("share show files", 0, "served") + o.fetched(1, "/metrics")
 		wantAll(t, seen, "blockrepl_share_served{")
 		if lines := regexp.MustCompile(`(?m)^(used |blockrepl_share_(used|free)_).*`).FindAllString(seen, -1); lines != nil {
@@ -160,12 +160,6 @@ func TestRefusedShareLeavesNothingBehind(t *testing.T) {
 		refused("files"+asNFS, term.ExitRefused, "the share was not created, because no gateway served it: on a, b, mkfs.ext4 has failed")
 		g.Fail("")
 
-		o.killAs040(2)
-		refused("files"+asNFS, term.ExitRefused, "release 0.4.0 knows no shares, and still runs on c")
-		o.Start(2)
-		o.Servers[2].Shares().Gateways = g
-		o.settle()
-
 		o.put("data", 1080, "\x53\xef")
 		o.do("share create data"+asNFS, 0, "mount -t nfs -o vers=4.2,hard 10.0.0.200:/ /mnt")
 		o.do("share create files --nfs --address 10.0.0.200/16 --allow 10.0.0.9", term.ExitRefused, "address 10.0.0.200 is in use by share data")
@@ -202,7 +196,8 @@ func TestCommandsOnAVolumeWithAShare(t *testing.T) {
 		o.do("volume remove vm2 --yes", 0, "")
 		o.do("volume undelete vm2", 0, "")
 		o.do("share list", 0, "no shares")
-		o.do(again, 0, "")
+		o.do(again, term.ExitRefused, "--clients-stopped")
+		o.do(again+" --clients-stopped", 0, "")
 		if after := o.do("share show vm2", 0, ""); after != before {
 			t.Errorf("the share was:\n%s\nand is:\n%s", before, after)
 		}
@@ -221,27 +216,6 @@ func TestMaintenanceOfTheLastGatewayIsRefused(t *testing.T) {
 		wantAll(t, o.do("server cordon a --maintenance 4h", term.ExitRefused, "no gateway would be left that can serve its share"), "blockrepl server uncordon b")
 		o.do("server cordon a --maintenance 4h --accept-outage", 0, "vm1 cannot serve")
 	})
-}
-
-func TestStatusNamesAServerOf040BesideAShare(t *testing.T) {
-	atCluster(t, func(o operator) {
-		o.FakeGateways()
-		o.do("volume create vm1 1MiB --servers a,b,c", 0, "")
-		o.do("share create vm1"+asISCSI, 0, "")
-		o.killAs040(2)
-		wantAll(t, o.do("status", term.ExitUnhealthy, "a server ignores the shares"), "upgrade blockrepl on server c")
-	})
-}
-
-// killAs040 kills a server other than the first, and lets the directory say that it ran release 0.4.0.
-func (o operator) killAs040(server int) {
-	o.Kill(server)
-	dir := o.Servers[0].Directory()
-	s, _ := dir.Metadata().Server(o.Addrs[server].ID)
-	s.Version++
-	s.Wire = 0
-	o.Must(nil, dir.Commit(o.T.Context(), false, s.Entry()))
-	o.settle()
 }
 
 // createLineIn returns the `share create` that a command has advised.
@@ -273,12 +247,13 @@ func TestShareOfALostClusterIsDormantAndKeepsItsIdentity(t *testing.T) {
 			}
 			create := strings.Replace(createLineIn(o.T, advice), "FILE", chap, 1)
 			g := site.FakeGateways()
-			site.do(create+" --dry-run", 0, "warning: clients of the dormant share")
+			site.do(create+" --dry-run", term.ExitRefused, "--clients-stopped")
+			create += " --clients-stopped"
 			g.Fail("the module target_core_iblock is missing")
 			site.do(create, term.ExitRefused, "the share was not created")
 			site.do("share list", 0, "--serial "+want.Serial)
 			g.Fail("")
-			site.do(create, 0, "warning: clients of the dormant share")
+			site.do(create, 0, "is created")
 			got, err := site.Operator(0).Shares(o.T.Context())
 			if err != nil || len(got.Dormant) > 0 || got.Shares[0].Serial != want.Serial || got.Shares[0].Target != want.Target || !got.Shares[0].ShareSpec.Equal(&want.ShareSpec) {
 				t.Errorf("got %+v, %v; want %+v", got, err, want.Share)

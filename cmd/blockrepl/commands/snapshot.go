@@ -1,12 +1,9 @@
 package commands
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math"
-	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
@@ -36,8 +33,8 @@ takes the snapshot at the same moment. From then on the servers keep what is ove
 Several volumes, such as a database and its log, get the snapshot at one instant, or none does.
 Their writes wait for that, usually for milliseconds and at most for a second at a time.
 
-Old contents take space beside the journal. A server whose disk fills up drops history first, and
-named snapshots last. It never drops a held snapshot; the disk then counts as full.
+Old contents take space beside the journal. A full disk never costs a snapshot: new ones
+are refused, and then writes wait.
 
 EXAMPLES:
    blockrepl snapshot create vol0@before-upgrade
@@ -50,9 +47,7 @@ EXAMPLES:
 			&cli.BoolFlag{Name: "hold", Usage: "keep it until it is released"},
 			dryRunFlag(),
 		),
-		Action: snapshotAction(math.MaxInt, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
-			return createSnapshot(c, a, volumes, name, c.String("expire"))
-		}),
+		Action: snapshotAction(math.MaxInt, createSnapshot),
 	}
 }
 
@@ -64,13 +59,16 @@ func snapshotRemoveCommand() *cli.Command {
 		Description: `Removes the snapshot NAME from all servers of each VOLUME. A held one is refused; release it
 first with "blockrepl snapshot release VOLUME@NAME".
 
+The snapshots of Kubernetes and Proxmox are always held, so delete them there. --as-platform
+removes one as their plugins do, such as a snapshot that the platform has forgotten.
+
 EXAMPLES:
    blockrepl snapshot remove vol0@monday
    blockrepl snapshot remove db-data@nightly db-log@nightly
 ` + volumeExits,
-		Flags: adminFlags(dryRunFlag()),
+		Flags: adminFlags(&cli.BoolFlag{Name: "as-platform", Usage: "continue although the snapshot belongs to Kubernetes or Proxmox"}, dryRunFlag()),
 		Action: snapshotAction(math.MaxInt, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
-			return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, Remove: true, UnlessHeld: true})
+			return changeSnapshot(c, a, volumes, client.SnapshotRequest{Name: name, Remove: true, AsPlatform: c.Bool("as-platform")})
 		}),
 	}
 }
@@ -80,7 +78,7 @@ func snapshotHoldCommand() *cli.Command {
 		Name:      "hold",
 		Usage:     "keep a snapshot until it is released",
 		UsageText: "blockrepl snapshot hold VOLUME@NAME [options]",
-		Description: `A held snapshot does not expire, is not dropped when a disk fills up, and cannot be removed by
+		Description: `A held snapshot does not expire, and cannot be removed by
 "blockrepl snapshot remove". Snapshots of Kubernetes and Proxmox are held.
 
 EXAMPLES:
@@ -145,122 +143,63 @@ func cutSnapshot(c *cli.Context, arg string) (volume, name string, err error) {
 // commandName returns the command's words without the program's name.
 func commandName(c *cli.Context) string { return strings.Join(invocationOf(c).path, " ") }
 
-// snapshotWord returns what the output calls a snapshot. A command typed as in release 0.3.0 still says "bookmark",
-// because scripts read that output.
-func snapshotWord(c *cli.Context) string {
-	if invocationOf(c).oldSpelling {
-		return "bookmark"
+func createSnapshot(c *cli.Context, a *client.Client, volumes []string, name string) error {
+	expire := c.String("expire")
+	keep, err := units.ParseKept(expire)
+	if err != nil {
+		return term.Usagef("%s: %q: %w", commandName(c), expire, err)
 	}
-	return "snapshot"
-}
-
-func createSnapshot(c *cli.Context, a *client.Client, volumes []string, name, expire string) error {
-	if err := checkWord(name); err != nil {
-		return term.Usagef("%s: %w. To list those of a volume: blockrepl snapshot list %s", commandName(c), err, volumes[0])
-	}
-	keep, ok := units.ParseDays(expire)
-	if !ok {
-		return term.Usagef("%s: %q: want a time such as 12h or 7d", commandName(c), expire)
-	}
-	return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
+	return changeSnapshot(c, a, volumes, client.SnapshotRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
 }
 
 // holdSnapshot runs `snapshot hold` or `snapshot release`, depending on the command's name.
 func holdSnapshot(c *cli.Context, a *client.Client, volumes []string, name string) error {
-	return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, Existing: true, Hold: c.Command.Name == "hold"})
+	return changeSnapshot(c, a, volumes, client.SnapshotRequest{Name: name, Existing: true, Hold: c.Command.Name == "hold"})
 }
 
 // changeSnapshot sends q, a request to create, remove, hold or release a snapshot, for one volume or for several at
 // once.
-func changeSnapshot(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
+func changeSnapshot(c *cli.Context, a *client.Client, volumes []string, q client.SnapshotRequest) error {
 	q.DryRun = c.Bool("dry-run")
 	if len(volumes) > 1 {
 		return changeGroup(c, a, volumes, q)
 	}
-	ask := func(ctx context.Context, volume string, q client.BookmarkRequest) (client.BookmarkReport, error) {
-		return sparingHeld(ctx, a, volumes, &q, func() (client.BookmarkReport, error) { return a.Bookmark(ctx, volume, q) })
-	}
-	var r client.BookmarkReport
-	return command(c, ask, volumes[0], q, &r, func(w io.Writer) { printChange(c, w, volumes[0], &q, &r) })
+	var r client.SnapshotReport
+	return command(c, a.Snapshot, volumes[0], q, &r, func(w io.Writer) { printChange(c, w, volumes[0], &q, &r) })
 }
 
-func printChange(c *cli.Context, w io.Writer, volume string, q *client.BookmarkRequest, r *client.BookmarkReport) {
-	fmt.Fprintf(w, "%s %s of %s %s ", snapshotWord(c), q.Name, volume, would(c, "is", "would be"))
+func printChange(c *cli.Context, w io.Writer, volume string, q *client.SnapshotRequest, r *client.SnapshotReport) {
+	fmt.Fprintf(w, "snapshot %s of %s %s ", q.Name, volume, would(c, "is", "would be"))
 	switch {
 	case q.Existing && q.Hold:
 		fmt.Fprintln(w, "held")
-	case q.Existing && r.Bookmark.LeftSeconds == 1:
+	case q.Existing && r.Snapshot.LeftSeconds == 1:
 		fmt.Fprintln(w, "released\nthe snapshot has expired, so the release removes it")
-	case q.Existing && r.Bookmark.Schedule != "":
-		fmt.Fprintf(w, "released\nthe schedule %s removes the snapshot in its turn, which may be at once\n", r.Bookmark.Schedule)
+	case q.Existing && r.Snapshot.Schedule != "":
+		fmt.Fprintf(w, "released\nthe schedule %s removes the snapshot in its turn, which may be at once\n", r.Snapshot.Schedule)
 	case q.Existing:
 		fmt.Fprintln(w, "released")
 	case q.Remove:
 		fmt.Fprintln(w, "removed")
 	case q.DryRun:
-		fmt.Fprintln(w, "taken on "+strings.Join(r.Bookmark.Servers, " "))
+		fmt.Fprintln(w, "taken on "+strings.Join(r.Snapshot.Servers, " "))
 	default:
 		fmt.Fprintf(w, "taken; to look at it, on a client: %s --at %s --writable\n", attachCommandLine(c, volume), q.Name)
 	}
 }
 
-func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
-	ask := func(ctx context.Context, q client.BookmarkRequest) (client.GroupBookmarkReport, error) {
-		return sparingHeld(ctx, a, volumes, &q, func() (client.GroupBookmarkReport, error) {
-			return a.GroupBookmark(ctx, client.GroupBookmarkRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold, DryRun: q.DryRun})
-		})
-	}
-	var r client.GroupBookmarkReport
-	return clusterCommand(c, ask, q, &r, func(w io.Writer) {
+func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.SnapshotRequest) error {
+	group := client.GroupSnapshotRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, AsPlatform: q.AsPlatform, Hold: q.Hold, DryRun: q.DryRun}
+	var r client.GroupSnapshotReport
+	return clusterCommand(c, a.GroupSnapshot, group, &r, func(w io.Writer) {
 		var changed []string
-		for _, b := range r.Bookmarks {
+		for _, b := range r.Snapshots {
 			changed = append(changed, b.Volume)
 		}
 		outcome := would(c, fmt.Sprintf("is taken at one instant; writes were held for %.1f ms", 1000*r.HeldSeconds), "would be taken at one instant")
 		if q.Remove {
 			outcome = would(c, "is removed", "would be removed")
 		}
-		fmt.Fprintf(w, "%s %s of %s %s\n", snapshotWord(c), q.Name, strings.Join(changed, " "), outcome)
+		fmt.Fprintf(w, "snapshot %s of %s %s\n", q.Name, strings.Join(changed, " "), outcome)
 	})
-}
-
-// sparingHeld calls send, which sends *q. If an older server rejects UnlessHeld, it checks the holds itself, and sends the
-// request again without that field.
-func sparingHeld[Report any](ctx context.Context, a *client.Client, volumes []string, q *client.BookmarkRequest, send func() (Report, error)) (Report, error) {
-	r, err := send()
-	if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeBadRequest || !strings.Contains(e.Text, "unknown field") || !q.UnlessHeld {
-		return r, err
-	}
-	if err := refuseHeld(ctx, a, volumes, q.Name); err != nil {
-		return r, err
-	}
-	q.UnlessHeld = false
-	return send()
-}
-
-// heldOf returns the volumes whose snapshot of that name is held.
-func heldOf(ctx context.Context, a *client.Client, volumes []string, name string) (held []string, err error) {
-	for _, volume := range volumes {
-		list, err := a.Bookmarks(ctx, volume)
-		if err != nil {
-			return nil, err
-		}
-		if slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == name && b.Held }) {
-			held = append(held, volume)
-		}
-	}
-	return held, nil
-}
-
-func refuseHeld(ctx context.Context, a *client.Client, volumes []string, name string) error {
-	held, err := heldOf(ctx, a, volumes, name)
-	if len(held) == 0 {
-		return err
-	}
-	var steps []string
-	for _, volume := range held {
-		steps = append(steps, "blockrepl snapshot release "+volume+"@"+name)
-	}
-	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("snapshot %s of %s is held", name, strings.Join(held, " ")),
-		Next: "if nobody needs it, release it first: " + strings.Join(steps, "; ")}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -46,20 +47,20 @@ EXAMPLES:
 }
 
 func listSnapshots(c *cli.Context, a *client.Client, volume string) error {
-	list, err := askOnce(c, a.Bookmarks, volume)
+	list, err := askOnce(c, a.Snapshots, volume)
 	if err != nil {
 		return err
 	}
 	w := c.App.Writer
 	if c.Bool("json") {
-		return term.PrintJSON(w, list)
+		return cmp.Or(term.PrintJSON(w, list), list.CheckCurrent())
 	}
 	if printSnapshots(c, list) == 0 && len(list.History) == 0 && !list.Stale {
-		fmt.Fprintf(w, "no %ss; to take one: blockrepl snapshot create %s@NAME\n", snapshotWord(c), list.Volume)
+		fmt.Fprintf(w, "no snapshots; to take one: %v\n", finding.Run("snapshot create", list.Volume+"@NAME"))
 	}
-	printHistory(w, &list, snapshotWord(c))
+	printHistory(w, &list)
 	warnIncomplete(c.App.ErrWriter, &list)
-	return nil
+	return list.CheckCurrent()
 }
 
 // listAllSnapshots prints the snapshots of every volume. It continues past a volume that does not answer, and fails at
@@ -71,26 +72,29 @@ func listAllSnapshots(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	lists := []client.BookmarkList{}
+	lists := []client.VolumeSnapshots{}
 	var failed []error
 	if all.Incomplete != "" {
-		fmt.Fprintln(c.App.ErrWriter, "blockrepl: the server cannot know all volumes: "+all.Incomplete)
+		failed = append(failed, errors.New("the server cannot know all volumes: "+all.Incomplete))
 	}
 	for _, v := range all.Volumes {
-		list, err := askOnce(c, a.Bookmarks, v.Name)
+		list, err := askOnce(c, a.Snapshots, v.Name)
 		if _, gone := errors.AsType[*client.NoAnswerError](err); gone {
 			return err
 		} else if err != nil {
 			failed = append(failed, fmt.Errorf("the snapshots of %s are missing: %v", v.Name, err))
 			continue
 		}
+		if err := list.CheckCurrent(); err != nil {
+			failed = append(failed, err)
+		}
 		lists = append(lists, list)
 	}
 	if c.Bool("json") {
 		return cmp.Or(term.PrintJSON(c.App.Writer, lists), errors.Join(failed...))
 	}
-	if printSnapshots(c, lists...) == 0 && len(failed) == 0 && all.Incomplete == "" {
-		fmt.Fprintln(c.App.Writer, "no snapshots; to take one: blockrepl snapshot create VOLUME@NAME")
+	if printSnapshots(c, lists...) == 0 && len(failed) == 0 {
+		fmt.Fprintln(c.App.Writer, "no snapshots; to take one: "+finding.Run("snapshot create", "VOLUME@NAME").Text)
 	}
 	for i := range lists {
 		warnIncomplete(c.App.ErrWriter, &lists[i])
@@ -98,28 +102,21 @@ func listAllSnapshots(c *cli.Context, a *client.Client) error {
 	return errors.Join(failed...)
 }
 
-func warnIncomplete(w io.Writer, list *client.BookmarkList) {
+func warnIncomplete(w io.Writer, list *client.VolumeSnapshots) {
 	for _, server := range slices.Sorted(maps.Keys(list.Silent)) {
 		fmt.Fprintf(w, "blockrepl: snapshots of %s on server %s are missing: %s\n", list.Volume, server, list.Silent[server])
-	}
-	if list.Stale {
-		fmt.Fprintf(w, "blockrepl: the list may be out of date, since this server reaches no master that serves %s\n", list.Volume)
 	}
 }
 
 // printSnapshots prints a table, and returns the number of its rows.
-func printSnapshots(c *cli.Context, lists ...client.BookmarkList) (rows int) {
+func printSnapshots(c *cli.Context, lists ...client.VolumeSnapshots) (rows int) {
 	t := term.NewTable(c.App.Writer)
 	for _, list := range lists {
-		for _, b := range list.Bookmarks {
+		for _, b := range list.Snapshots {
 			if b.Automatic && !c.Bool("all") {
 				continue
 			}
-			name := list.Volume + "@" + b.Name
-			if invocationOf(c).oldSpelling {
-				name = b.Name
-			}
-			t.Row(name, client.FormatTime(b.Time), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+lifetimeText(&b), holdersText(&b))
+			t.Row(list.Volume+"@"+b.Name, client.FormatTime(b.Time), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+lifetimeText(&b), holdersText(&b))
 			rows++
 		}
 	}
@@ -127,7 +124,7 @@ func printSnapshots(c *cli.Context, lists ...client.BookmarkList) (rows int) {
 	return rows
 }
 
-func lifetimeText(b *client.Bookmark) string {
+func lifetimeText(b *client.Snapshot) string {
 	text := "until it is removed"
 	if b.LeftSeconds > 0 {
 		text = "for " + term.Retention(b.LeftSeconds)
@@ -144,7 +141,7 @@ func lifetimeText(b *client.Bookmark) string {
 	return text
 }
 
-func holdersText(b *client.Bookmark) string {
+func holdersText(b *client.Snapshot) string {
 	switch {
 	case b.Lost:
 		return "LOST: no copy has its content"
@@ -158,7 +155,7 @@ func holdersText(b *client.Bookmark) string {
 // a local time that is ambiguous or does not exist, as when the clocks change. Any other text, such as a snapshot's
 // name, is returned unchanged for the server to resolve.
 func localMoment(at string) (string, error) {
-	switch t, err := client.ParseTime(at, time.Local); {
+	switch t, err := client.ParseTimeOn(at, time.Now()); {
 	case err == nil:
 		return t.UTC().Format(time.RFC3339Nano), nil
 	case errors.Is(err, client.ErrUnclearTime):
@@ -181,13 +178,12 @@ func historyText(h *client.HistoryStatus) string {
 	return fmt.Sprintf("back to any moment since %s, to automatic snapshots since %s", stamp(h.ExactSince), stamp(h.Since))
 }
 
-// printHistory prints how far back a volume's history reaches, with one line for each group of servers that agree. word
-// is "snapshot" or "bookmark".
-func printHistory(w io.Writer, list *client.BookmarkList, word string) {
+// printHistory prints how far back a volume's history reaches, with one line for each group of servers that agree.
+func printHistory(w io.Writer, list *client.VolumeSnapshots) {
 	on := map[string][]string{}
 	for _, server := range slices.Sorted(maps.Keys(list.History)) {
 		h := list.History[server]
-		text := strings.Replace(historyText(&h), "snapshot", word, 1)
+		text := historyText(&h)
 		on[text] = append(on[text], server)
 	}
 	for _, text := range slices.SortedFunc(maps.Keys(on), func(a, b string) int { return slices.Compare(on[a], on[b]) }) {

@@ -11,10 +11,10 @@ import (
 func TestServersWithTheSameHistoryShareALine(t *testing.T) {
 	noon := time.Date(2026, 1, 31, 12, 0, 0, 0, time.Local)
 	all := client.HistoryStatus{WantedSeconds: 86400, Since: noon, ExactSince: noon}
-	list := client.BookmarkList{History: map[string]client.HistoryStatus{"a": all, "b": {WantedSeconds: 86400}, "c": all,
+	list := client.VolumeSnapshots{History: map[string]client.HistoryStatus{"a": all, "b": {WantedSeconds: 86400}, "c": all,
 		"d": {WantedSeconds: 86400, Since: noon, ExactSince: noon.Add(time.Hour)}}}
 	var out strings.Builder
-	printHistory(&out, &list, "snapshot")
+	printHistory(&out, &list)
 	want := `history on a c: back to any moment since 2026-01-31 12:00:00
 history on b: none yet of the 24h that are configured, or its disk has no space
 history on d: back to any moment since 2026-01-31 13:00:00, to automatic snapshots since 2026-01-31 12:00:00

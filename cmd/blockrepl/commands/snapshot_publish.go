@@ -45,7 +45,7 @@ EXAMPLES:
 				return term.Usagef("snapshot publish: --project is empty; name a project, or leave the flag out")
 			}
 			var r team.Template
-			return command(c, team.Publish.Via(a, nil), volumes[0], q, &r, func(w io.Writer) {
+			return command(c, team.Publish.Via(a), volumes[0], q, &r, func(w io.Writer) {
 				fmt.Fprintf(w, would(c, "%s@%s is held, and published to %s\n", "%s@%s would be held, and published to %s\n"), r.Volume, r.Snapshot, audienceOf(r))
 			})
 		}),
@@ -66,7 +66,7 @@ EXAMPLES:
 		Flags: adminFlags(dryRunFlag()),
 		Action: snapshotAction(1, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
 			var r team.Template
-			return command(c, team.Unpublish.Via(a, nil), volumes[0], team.UnpublishRequest{Snapshot: name, DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
+			return command(c, team.Unpublish.Via(a), volumes[0], team.UnpublishRequest{Snapshot: name, DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
 				fmt.Fprintf(w, would(c, "%s@%s is withdrawn, and stays held\n", "%s@%s would be withdrawn, and stay held\n"), r.Volume, r.Snapshot)
 			})
 		}),
@@ -92,7 +92,7 @@ EXIT STATUS:
 }
 
 func listTemplates(ctx context.Context, c *cli.Context, a *client.Client) error {
-	list, err := team.ListTemplates.Via(a, nil)(ctx, "", operation.None{})
+	list, err := team.ListTemplates.Via(a)(ctx, "", operation.None{})
 	if err != nil {
 		return err
 	}

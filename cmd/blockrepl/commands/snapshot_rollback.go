@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -21,15 +22,15 @@ func snapshotRollbackCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "rollback",
 		Usage:     "put a volume back to a snapshot, or to a time",
-		UsageText: "blockrepl snapshot rollback VOLUME@NAME [--dry-run] [--yes] [--disconnect] [--ignore-space] [--accept-loss] [--admin ADDR]",
+		UsageText: "blockrepl snapshot rollback VOLUME@NAME... [--dry-run] [--yes] [--disconnect] [--ignore-space] [--accept-loss] [--admin ADDR]",
 		Description: `Writes back what VOLUME held at a snapshot; "blockrepl snapshot list VOLUME" names them. NAME
-can also be a time, such as -15m or 2026-01-31T15:04. Where the records of that time are not
-kept any more, it means the newest snapshot before; --dry-run says which moment it is.
+can also be a time, such as -15m, 15:04 or 2026-01-31T15:04, if the volume's history reaches
+back to it; --dry-run says which moment it is.
 
 Unmount and detach first: the command is refused while clients are attached, also those that only
 read. A client whose connection broke counts for 15 more seconds. --disconnect cuts clients off
 for good: requests of a file system that is still mounted there wait until that host restarts.
-A client without a token is then barred until "blockrepl volume admit" lets it write again.
+A client without "token=" is then barred until "blockrepl volume admit" lets it write again.
 The rollback keeps what VOLUME holds now, so that you can undo it. It is refused if a journal's
 disk may lack space for that data; with --ignore-space clients wait until there is space. The
 command reads the old contents first, and is refused if no server can read a block of them. No
@@ -39,11 +40,16 @@ the old contents of any server that has them.
 The state before the rollback is kept as a snapshot. You can roll back to that snapshot, or to
 any other, even while the first rollback is still running.
 
-On a terminal it asks for the volume's name; elsewhere it needs --yes.
+Several volumes can go back to a snapshot that one command took of them all. All are checked
+first, and then rolled back in turn. If one fails, the error names the rest.
+With --json the command prints a list.
+
+On a terminal it asks for the volume's name, or the group's snapshot; elsewhere it needs --yes.
 
 EXAMPLES:
    blockrepl snapshot rollback vol0@before-upgrade --dry-run
    blockrepl snapshot rollback vol0@before-upgrade
+   blockrepl snapshot rollback db@nightly log@nightly
 
 EXIT STATUS:
    0 done   1 an error, the rollback has stalled, or the outcome is unknown   2 wrong usage
@@ -54,19 +60,20 @@ EXIT STATUS:
 			disconnectFlag(), ignoreSpaceFlag(),
 			&cli.BoolFlag{Name: "accept-loss", Usage: "write zeroes in place of old blocks that no server can read"},
 		), 24*time.Hour),
-		Action: snapshotAction(1, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
-			return rollback(c, a, volumes[0], name)
-		}),
+		Action: snapshotAction(client.GroupMax, rollback),
 	}
 }
 
-func rollback(c *cli.Context, a *client.Client, volume, to string) error {
+func rollback(c *cli.Context, a *client.Client, volumes []string, to string) error {
 	to, err := localMoment(to)
 	if err != nil {
 		return err
 	}
-	force := forced(c, "ignore-space", "disconnect")
-	q := client.RollbackRequest{To: to, DryRun: true, Force: force, IgnoreSpace: only(c, "ignore-space", force), Disconnect: only(c, "disconnect", force), AcceptLoss: c.Bool("accept-loss")}
+	q := client.RollbackRequest{To: to, DryRun: true, IgnoreSpace: c.Bool("ignore-space"), Disconnect: c.Bool("disconnect"), AcceptLoss: c.Bool("accept-loss")}
+	if len(volumes) > 1 {
+		return rollbackGroup(c, a, volumes, q)
+	}
+	volume := volumes[0]
 	var r client.RollbackReport
 	if c.Bool("dry-run") {
 		return command(c, a.Rollback, volume, q, &r, func(w io.Writer) { fmt.Fprintln(w, wouldChange(&r)) })
@@ -82,21 +89,62 @@ func rollback(c *cli.Context, a *client.Client, volume, to string) error {
 	}
 	q.DryRun = false
 	err = command(c, withProgress(c, a, a.Rollback), volume, q, &r, func(w io.Writer) {
-		if !r.Done {
-			return
+		if r.Done {
+			fmt.Fprintln(w, rolledBack(volume, &r))
 		}
-		text := fmt.Sprintf("%s holds what it held at %s", volume, client.FormatTime(r.To.Time))
-		text += lostText(&r)
-		if r.Undo != "" {
-			text += fmt.Sprintf("; to undo it: blockrepl snapshot rollback %s@%s", volume, r.Undo)
-		}
-		fmt.Fprintln(w, text)
 	})
 	if err == nil && !r.Done {
-		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("the rollback of %s to %s has begun but not finished, and no client is let in meanwhile", volume, r.To.Name),
-			Next: fmt.Sprintf("`blockrepl status %s` says why, and names the way out", volume)})
+		return stalledRollback(volume, &r)
 	}
 	return err
+}
+
+// rollbackGroup rolls several volumes back to their snapshot q.To. q is a dry run.
+func rollbackGroup(c *cli.Context, a *client.Client, volumes []string, q client.RollbackRequest) error {
+	g := groupUse[client.RollbackReport]{volumes: volumes, snapshot: func(r *client.RollbackReport) *client.Snapshot { return &r.To }}
+	for _, volume := range volumes {
+		g.words = append(g.words, []string{volume + "@" + q.To})
+	}
+	g.run = func(ctx context.Context, i int, plan *client.RollbackReport) (client.RollbackReport, error) {
+		if plan == nil {
+			return a.Rollback(ctx, volumes[i], q)
+		}
+		pinned, a := q, a.ByID(plan.UUID)
+		pinned.DryRun, pinned.ToSeq = false, plan.To.Seq
+		r, err := withProgress(c, a, a.Rollback)(ctx, volumes[i], pinned)
+		if err == nil && !r.Done {
+			err = stalledRollback(volumes[i], &r)
+		}
+		return r, err
+	}
+	g.show = func(w io.Writer, r *client.RollbackReport, dryRun bool) {
+		if dryRun {
+			fmt.Fprintln(w, wouldChange(r))
+		} else {
+			fmt.Fprintln(w, rolledBack(r.Volume, r))
+		}
+	}
+	g.confirm = func(plans []client.RollbackReport) error {
+		if !c.Bool("yes") {
+			g.showPlans(c.App.ErrWriter, plans)
+		}
+		return confirm(c, "Type the name of the snapshot to continue:", q.To)
+	}
+	return g.perform(c)
+}
+
+func rolledBack(volume string, r *client.RollbackReport) string {
+	text := fmt.Sprintf("%s holds what it held at %s", volume, client.FormatTime(r.To.Time))
+	text += lostText(r)
+	if r.Undo != "" {
+		text += fmt.Sprintf("; to undo it: %v", finding.Run("snapshot rollback", volume+"@"+r.Undo))
+	}
+	return text
+}
+
+func stalledRollback(volume string, r *client.RollbackReport) error {
+	return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("the rollback of %s to %s has begun but not finished, and no client is let in meanwhile", volume, r.To.Name),
+		Next: fmt.Sprintf("`%v` says why, and names the way out", finding.Run("status", volume))})
 }
 
 // confirmRollback runs the dry run q, and calls ask with the plan. It then pins a to the volume's uuid and q to the
@@ -121,7 +169,7 @@ func confirmRollback(ctx context.Context, a *client.Client, volume string, q *cl
 
 func wouldChange(r *client.RollbackReport) string {
 	name := r.To.Name
-	if !client.ValidBookmark(name) {
+	if !client.ValidSnapshot(name) {
 		name = "number " + name
 	}
 	text := fmt.Sprintf("%s would go back to %s of %s: %s in %s changed since, by %s", r.Volume, name,

@@ -10,19 +10,18 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
-// The server is of release 0.5.0, which cannot check the moment itself.
 func TestConfirmedRollbackGoesToTheMomentThatWasShown(t *testing.T) {
 	for _, retaken := range []bool{false, true} {
-		to, asked, rolledBack := client.Bookmark{Name: "monday", Seq: 5, Servers: []string{"a"}}, "", false
+		to, asked, rolledBack := client.Snapshot{Name: "monday", Seq: 5, Servers: []string{"a"}}, "", false
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			asked = r.URL.Query().Get(client.UUIDParameter)
 			var q client.RollbackRequest
-			if err := json.NewDecoder(r.Body).Decode(&q); err != nil || q.ToSeq != 0 {
-				operation.AnswerError(w, http.StatusBadRequest, client.CommandError{Code: client.CodeBadRequest, Text: `json: unknown field "to_seq"`})
+			if err := json.NewDecoder(r.Body).Decode(&q); err != nil || to.CheckShown(q.To, q.ToSeq) != nil {
+				operation.AnswerError(w, http.StatusConflict, client.CommandError{Code: client.CodeRefused, Text: "another moment"})
 				return
 			}
-			asked = r.URL.Query().Get(client.UUIDParameter)
 			rolledBack = rolledBack || !q.DryRun
-			operation.Answer(w, client.RollbackReport{UUID: "u", To: to})
+			operation.Answer(w, client.VolumeJob{Rollback: &client.RollbackReport{UUID: "u", To: to}})
 		}))
 		a := client.New(client.Addr(server.Listener.Addr().String()))
 		q := client.RollbackRequest{To: "-15m", DryRun: true}

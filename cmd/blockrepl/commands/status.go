@@ -55,8 +55,8 @@ EXIT STATUS:
    4 also if a server cannot use the cluster's archive setting, or uses another archive or key
    4 also if a standby is late, missing or misnamed, or another cluster has taken a volume over
    4 also if a certificate has ended, or is due: in its last 30 days and last third of its life
-   4 also if no gateway serves a share, or a server of release 0.4.0 ignores the shares
-   4 also if a project is over its quota, or a server of release 0.4.0 ignores the projects
+   4 also if no gateway serves a share
+   4 also if a project is over its quota
    1 an error, or no such volume   6 the server does not answer`,
 		Flags: adminFlags(append(filterFlags(),
 			&cli.BoolFlag{Name: "ignore-archive", Usage: "exit with 0 even if an archive is late or a certificate is due, as a rolling restart needs"},

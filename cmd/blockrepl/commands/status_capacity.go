@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 )
 
@@ -45,7 +46,7 @@ func capacitySummary(c *client.Capacity) []string {
 		return fmt.Sprintf("%s of %s used, %s promised; %s", usedText(s), units.Bytes(s.SizeBytes), promisedText(s, 0), capacity.OfferText(o))
 	}
 	texts := []string{"space: " + describe(c.DiskSpace, c.Offer), fmt.Sprintf("  images %s, snapshots %s, journals %s, removed volumes %s, other files %s, free %s",
-		units.Bytes(c.ImageBytes), units.Bytes(c.BookmarkBytes), units.Bytes(c.JournalBytes), units.Bytes(c.RemovedBytes), units.Bytes(c.OtherBytes), units.Bytes(c.FreeBytes))}
+		units.Bytes(c.ImageBytes), units.Bytes(c.SnapshotBytes), units.Bytes(c.JournalBytes), units.Bytes(c.RemovedBytes), units.Bytes(c.OtherBytes), units.Bytes(c.FreeBytes))}
 	for _, t := range c.Tags {
 		texts = append(texts, "  tag "+t.Tag+": "+describe(t.DiskSpace, t.Offer))
 	}
@@ -72,7 +73,7 @@ func warningTexts(all []client.DiskWarning, limit int) (texts []string) {
 			}
 		}
 		if more := len(list) - len(shown); more > 0 {
-			texts = append(texts, "  and "+term.Count(uint64(more), "more disk")+"; to list them: blockrepl disk list")
+			texts = append(texts, "  and "+term.Count(uint64(more), "more disk")+"; to list them: "+finding.Run("disk list").Text)
 		}
 	}
 	return texts
@@ -84,7 +85,7 @@ func unhealableTexts(all []client.Unhealable) (texts []string) {
 		texts = append(texts, "warning: "+capacity.UnhealableText(&u), "  "+u.Next)
 	}
 	if len(all) > warningsShown {
-		texts = append(texts, "  and more; `blockrepl status --json` lists them as capacity.unhealable")
+		texts = append(texts, "  and more; `"+finding.Run("status", "--json").Text+"` lists them as capacity.unhealable")
 	}
 	return texts
 }
@@ -128,6 +129,6 @@ func copyTexts(v *client.ClusterVolume) (texts []string) {
 // warnOverpromised prints the server's warning, if any, that a command has overcommitted a disk.
 func warnOverpromised(w io.Writer, warning string) {
 	if warning != "" {
-		fmt.Fprintf(w, "warning: %s; see `blockrepl disk list`\n", warning)
+		fmt.Fprintf(w, "warning: %s; see `%v`\n", warning, finding.Run("disk list"))
 	}
 }

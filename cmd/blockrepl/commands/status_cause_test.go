@@ -14,14 +14,16 @@ func TestStatusShowsAFailedDiskOnce(t *testing.T) {
 	s.Servers = []client.ServerStatus{{Server: "c", Answers: true, Reason: why, Next: "on c: " + next,
 		Disks: []client.DiskStatus{{Name: "d1", State: client.DiskFailed, Reason: why, Next: next}}}}
 	volume := func(name, seen, local, advice string) {
-		reasons := []client.Reason{{Text: seen}, {Kind: client.ReasonDisk, Server: "c", Disk: "d1", Text: "c: " + why, Next: advice}}
+		list := finding.List{{Kind: finding.Degraded, Text: seen}, {Kind: finding.Disk, Server: "c", Disk: "d1", Text: "c: " + why, Next: finding.Manual(advice)}}
 		if local == "" {
-			reasons[0] = client.Reason{Kind: client.ReasonOutOfSync, Server: "c", Text: seen}
+			list[0] = client.Finding{Kind: finding.OutOfSync, Server: "c", Text: seen}
 		} else {
-			reasons[1].Next = "c: " + next
-			reasons = append(reasons, client.Reason{Text: strings.TrimPrefix(local, "; ")})
+			list[0].Next, list[1].Next = finding.Manual(advice), finding.Manual("c: "+next)
+			list = append(list, client.Finding{Text: strings.TrimPrefix(local, "; ")})
 		}
-		s.ClusterVolumes = append(s.ClusterVolumes, client.ClusterVolume{Name: name, State: client.StateDegraded, Reason: seen + "; c: " + why + local, Reasons: reasons, Next: advice})
+		v := client.ClusterVolume{Name: name, State: client.StateDegraded}
+		finding.SetVolume(&v, list)
+		s.ClusterVolumes = append(s.ClusterVolumes, v)
 		own := client.VolumeStatus{Name: name, State: client.StateFailed}
 		finding.SetCopy(&own, finding.List{finding.New(finding.Disk, why, finding.Manual(next)),
 			finding.New(finding.ImageUnavailable, strings.TrimPrefix(local, "; "), finding.None)})

@@ -16,6 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 // Comes from: a status response. Does: formats it with problems first, and groups volumes that share a
@@ -25,7 +27,7 @@ import (
 type page struct {
 	width  int // of the terminal; 0: lines are not broken
 	colour bool
-	rates  map[string]client.Rate // I/O rates by volume name; nil unless --watch is set
+	rates  map[string]overview.Rate // I/O rates by volume name; nil unless --watch is set
 }
 
 func (p *page) paint(text, colour string) string {
@@ -92,7 +94,7 @@ func (s *statusResponse) head(p *page) []string {
 	if len(list) > 0 {
 		lines = append(lines, rows[0])
 	}
-	hurt := s.HurtByDisks()
+	hurt := overview.HurtByDisks(&s.ClusterStatus)
 	for i, v := range list {
 		lines = append(lines, rows[i+1])
 		lines = append(lines, p.note("  ! ", v.Reason, serverColour(&v))...)
@@ -100,7 +102,7 @@ func (s *statusResponse) head(p *page) []string {
 		lines = append(lines, p.note("    next: ", v.Next, term.Bold)...)
 	}
 	if n := len(s.Servers) - len(list); n > 0 {
-		lines = append(lines, term.Count(uint64(n), "healthy server")+"; to list them: blockrepl server list")
+		lines = append(lines, term.Count(uint64(n), "healthy server")+"; to list them: "+finding.Run("server list").Text)
 	}
 	return lines
 }
@@ -130,7 +132,7 @@ func (p *page) serverRow(v *client.ServerStatus) []string {
 }
 
 func serverState(v *client.ServerStatus) string {
-	return strings.TrimSuffix(runState(v)+", "+v.Cordon.Text(), ", ")
+	return strings.TrimSuffix(runState(v)+", "+wording.CordonText(v.Cordon), ", ")
 }
 
 // runState returns a server's state for the STATE column, such as "no answer" or "draining", without mentioning a
@@ -220,9 +222,9 @@ func (s *statusResponse) volumes(p *page) (lines []string) {
 		return nil
 	}
 	if len(s.ClusterVolumes) == 0 {
-		return []string{s.noVolumes("to make a volume: blockrepl volume create NAME SIZE")}
+		return []string{s.noVolumes("to make a volume: " + finding.Run("volume create", "NAME", "SIZE").Text)}
 	}
-	groups := s.Groups(p.rates != nil)
+	groups := overview.Groups(&s.ClusterStatus, p.rates != nil)
 	t := term.NewTable(nil)
 	titles := p.titles()
 	if slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.Label != "" }) {
@@ -257,7 +259,7 @@ func (s *statusResponse) volumes(p *page) (lines []string) {
 
 // shown returns how many volumes of a group get their own row in the table. The others are folded into one summary
 // line.
-func (s *statusResponse) shown(p *page, g *client.VolumeGroup) int {
+func (s *statusResponse) shown(p *page, g *overview.VolumeGroup) int {
 	n := len(g.Volumes)
 	switch {
 	case p.rates != nil: // the live view shows each volume's traffic, as far as the screen reaches
@@ -274,9 +276,9 @@ func (s *statusResponse) shown(p *page, g *client.VolumeGroup) int {
 const notesMax = 5
 
 // notes renders the lines below a group of volumes: the reason for their state, the advice, and extra notes.
-func (p *page) notes(g *client.VolumeGroup) (lines []string) {
+func (p *page) notes(g *overview.VolumeGroup) (lines []string) {
 	lines = append(lines, p.note("  ! ", g.Reason, volumeColour(g.Volumes[0].State))...)
-	lines = append(lines, p.note("    next: ", g.Next, term.Bold)...)
+	lines = append(lines, p.note("    next: ", g.Next.Text, term.Bold)...)
 	var more []string
 	for _, v := range g.Volumes {
 		more = append(more, extraNotes(v)...)
@@ -376,7 +378,7 @@ func (s *statusResponse) detail(p *page) []string {
 	d := &st.Volumes[0]
 	// Take the state from the cluster's view, which also reflects the other servers' reports.
 	d.State = v.State
-	finding.SetCopy(d, finding.OfVolume(v))
+	finding.SetCopy(d, v.Findings)
 	d.Resync = nil
 	d.Quarantines = nil
 	d.Limits = nil

@@ -11,6 +11,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
 
 // clusterOf is a cluster of a, b and c with volumes vol1 … of 10 GiB. Where c is away all are degraded.
@@ -26,8 +28,9 @@ func clusterOf(volumes int, away bool) *client.ClusterStatus {
 		v := client.ClusterVolume{Name: fmt.Sprintf("database-%d", i+1), State: client.StateHealthy, SizeBytes: 10 << 30, Server: "a", Master: "a", InSync: []string{"a", "b", "c"}, Holder: "db1",
 			Slowest: &client.ServerWait{Server: "b", WaitStatus: client.WaitStatus{MedianMilli: 0.84}}}
 		if away {
-			v.State, v.InSync, v.Reason = client.StateDegraded, v.InSync[:2], fmt.Sprintf("c is not in sync: it lacks %d records", i+1)
-			v.Next = "start c; or, to continue without c: blockrepl volume member exclude " + v.Name + " c"
+			v.State, v.InSync = client.StateDegraded, v.InSync[:2]
+			finding.SetVolume(&v, finding.List{finding.New(finding.OutOfSync, fmt.Sprintf("c is not in sync: it lacks %d records", i+1),
+				finding.Advise("start c; or, to continue without c: %v", finding.Run("volume member exclude", v.Name, "c")))})
 			v.Roster = []client.MemberStatus{{Server: "a", InSync: true}, {Server: "b", InSync: true}, {Server: "c"}}
 		}
 		s.ClusterVolumes = append(s.ClusterVolumes, v)
@@ -37,7 +40,7 @@ func clusterOf(volumes int, away bool) *client.ClusterStatus {
 
 func TestTwentyVolumesFitOnAScreen(t *testing.T) {
 	for _, away := range []bool{false, true} {
-		for _, p := range []*page{{width: 80}, {width: 80, rates: map[string]client.Rate{}}} {
+		for _, p := range []*page{{width: 80}, {width: 80, rates: map[string]overview.Rate{}}} {
 			s := &statusResponse{ClusterStatus: *clusterOf(20, away)}
 			lines := s.lines(p)
 			for _, line := range lines {
@@ -55,7 +58,8 @@ func TestTwentyVolumesFitOnAScreen(t *testing.T) {
 func TestProblemsAreListedFirstAndOnce(t *testing.T) {
 	s := &statusResponse{ClusterStatus: *clusterOf(20, true)}
 	s.ClusterVolumes[7] = clusterOf(8, false).ClusterVolumes[7]
-	s.ClusterVolumes[9].State, s.ClusterVolumes[9].Reason, s.ClusterVolumes[9].Next = client.StateSuspended, "writes are blocked", "start b"
+	s.ClusterVolumes[9].State = client.StateSuspended
+	finding.SetVolume(&s.ClusterVolumes[9], finding.List{finding.New(finding.Suspended, "writes are blocked", finding.Manual("start b"))})
 	text := strings.Join(s.lines(new(page)), "\n")
 	at := -1
 	for _, want := range []string{

@@ -3,7 +3,7 @@ package commands
 import (
 	"fmt"
 	"io"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
@@ -41,12 +41,12 @@ func renderStatus(w io.Writer, s *client.Status, colour bool) {
 // withoutRepeats returns v, unless an earlier volume has failed for the same reason. It then returns a copy whose
 // Reason refers to that volume, so that the text is printed only once.
 func withoutRepeats(v *client.VolumeStatus, earlier []client.VolumeStatus) *client.VolumeStatus {
-	if v.State != client.StateFailed || v.Reason == "" {
+	if v.State != client.StateFailed || len(v.Findings) == 0 {
 		return v
 	}
-	list := finding.OfCopy(v)
+	list := finding.List(slices.Clone(v.Findings))
 	for i := range earlier {
-		if e := &earlier[i]; e.State == v.State && e.Reason != "" && strings.HasPrefix(e.Reason, list[0].Text) && finding.OfCopy(e)[0].Text == list[0].Text {
+		if e := &earlier[i]; e.State == v.State && len(e.Findings) > 0 && e.Findings[0].Text == list[0].Text {
 			v = new(*v)
 			list[0].Text = "the same cause as for " + e.Name
 			v.Reason = list.Reason()

@@ -8,6 +8,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 // Comes from: a status response. Does: lists the standbys with their lag. Goes to: the lines of the status.
@@ -40,7 +42,7 @@ func stateText(state client.VolumeState, standby client.StandbyState) string {
 	if standby == "" {
 		return string(state)
 	}
-	return string(state) + ", " + standby.Role()
+	return string(state) + ", " + wording.StandbyRole(standby)
 }
 
 // standbyFact returns the line of `volume show` that describes a standby. It returns "" for other volumes, and for a
@@ -65,7 +67,7 @@ func (s *statusResponse) missingStandbyLines() (lines []string) {
 	for i, v := range s.MissingStandbys {
 		switch {
 		case i == standbysShown && !s.all:
-			return append(lines, fmt.Sprintf("! and %d more; to list them: blockrepl status --all", len(s.MissingStandbys)-i))
+			return append(lines, fmt.Sprintf("! and %d more; to list them: %v", len(s.MissingStandbys)-i, finding.Run("status", "--all")))
 		case v.Name == "":
 			lines = append(lines, "! "+v.Reason)
 		default:
@@ -114,7 +116,7 @@ func (s *statusResponse) standbyTable() []string {
 		}
 	}
 	if n := len(list) - len(shown); n > 0 {
-		t.Line(fmt.Sprintf("and %d more, which lag no further than those shown; to list them: blockrepl status --all", n))
+		t.Line(fmt.Sprintf("and %d more, which lag no further than those shown; to list them: %v", n, finding.Run("status", "--all")))
 	}
 	return t.Lines()
 }

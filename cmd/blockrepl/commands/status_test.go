@@ -148,7 +148,7 @@ func TestRefusalsBecomeExitCodes(t *testing.T) {
 			w.WriteHeader(http.StatusConflict)
 			answering(client.CommandError{Text: "no", Next: "do that", Code: code})(w, r)
 		})
-		got, _, errs := runHere(t, "forget", "vol0", "c", "--admin", addr)
+		got, _, errs := runHere(t, "volume", "member", "exclude", "vol0", "c", "--admin", addr)
 		if got != want || errs != "blockrepl: no; do that\n" {
 			t.Errorf("%s: exit %d, want %d; stderr %q", code, got, want, errs)
 		}
@@ -158,7 +158,7 @@ func TestRefusalsBecomeExitCodes(t *testing.T) {
 // Bug: at the metrics address a command ended with a bare 404 page.
 func TestInvalidAdminAddressIsNamed(t *testing.T) {
 	addr := adminServer(t, admin.NewMetricsServer(http.NotFoundHandler()).Handler.ServeHTTP)
-	code, _, errs := runHere(t, "promote", "vol0", "--admin", addr)
+	code, _, errs := runHere(t, "volume", "promote", "vol0", "--admin", addr)
 	if code != term.ExitError || !strings.Contains(errs, "404") || !strings.Contains(errs, "`metrics`") {
 		t.Errorf("exit %d, %q", code, errs)
 	}
@@ -169,7 +169,7 @@ func TestPromoteReportsThePossibleLoss(t *testing.T) {
 		MissingFirst: 7, MissingLast: 9, MissingSeconds: 1.5, MissingBytes: 12288,
 		Servers: []client.PromoteServer{{Server: "a"}, {Server: "b", Answers: true, Role: "slave", Last: 6, Epoch: "3.a", InSync: true}}}
 	addr := adminServer(t, answering(report))
-	code, out, errs := runHere(t, "promote", "vol0", "--dry-run", "--admin", addr)
+	code, out, errs := runHere(t, "volume", "promote", "vol0", "--dry-run", "--admin", addr)
 	if code != term.ExitRefused {
 		t.Errorf("exit %d, want %d", code, term.ExitRefused)
 	}
@@ -197,8 +197,8 @@ func TestPromotionsReportExcludedServers(t *testing.T) {
 	})
 	const said = "in sync: b\nwarning: a c must not be promoted\n"
 	for _, tt := range []struct{ args, want string }{
-		{"promote vol0", "b is master of vol0, epoch 4.b\n" + said},
-		{"resolve vol0 --keep b", "follow it\n" + said},
+		{"volume promote vol0", "b is master of vol0, epoch 4.b\n" + said},
+		{"volume resolve vol0 --winner b", "follow it\n" + said},
 	} {
 		code, out, errs := runHere(t, append(strings.Fields(tt.args), "--admin", addr)...)
 		if code != term.ExitOK || !strings.HasSuffix(out, tt.want) {
@@ -228,12 +228,12 @@ func TestPromotingTheMasterSucceeds(t *testing.T) {
 	} {
 		addr := adminServer(t, answering(tt.report))
 		for _, flag := range []string{"--timeout=30s", "--dry-run"} {
-			code, out, errs := runHere(t, "promote", "vol0", flag, "--admin", addr)
+			code, out, errs := runHere(t, "volume", "promote", "vol0", flag, "--admin", addr)
 			if code != tt.code || !strings.HasSuffix(out, tt.out) || strings.Contains(out, "is master") != (tt.out != "") || errs != tt.errs {
 				t.Errorf("%s, %q: exit %d\n%s%s", flag, tt.report.Reason, code, out, errs)
 			}
 		}
-		code, out, _ := runHere(t, "promote", "vol0", "--json", "--admin", addr)
+		code, out, _ := runHere(t, "volume", "promote", "vol0", "--json", "--admin", addr)
 		var got client.PromoteReport
 		if err := json.Unmarshal([]byte(out), &got); err != nil || code != tt.code || got.Already != tt.report.Already || got.Epoch != tt.report.Epoch {
 			t.Errorf("--json: exit %d, %v\n%s", code, err, out)
@@ -248,7 +248,7 @@ func TestInterruptedCommandWarnsThatItMayContinue(t *testing.T) {
 		syscall.Kill(os.Getpid(), syscall.SIGINT)
 		<-r.Context().Done()
 	})
-	code, _, errs := runHere(t, "resize", "vol0", "2GiB", "--admin", addr)
+	code, _, errs := runHere(t, "volume", "resize", "vol0", "2GiB", "--admin", addr)
 	if want := "blockrepl: interrupted; " + unknownOutcomeHint + "\n"; code != term.ExitError || errs != want {
 		t.Errorf("exit %d, stderr %q, want %q", code, errs, want)
 	}
@@ -276,7 +276,7 @@ func TestLagOfAnUnseenPeerIsShownAsABound(t *testing.T) {
 
 func TestCompletionNamesTheVolumesOfTheServer(t *testing.T) {
 	addr := adminServer(t, answering(degradedStatus()))
-	for typed, want := range map[string]string{"promote": "vol0\ndatabase\n", "forget vol0": "", "version": "", "promote --dr": "--dry-run\n"} {
+	for typed, want := range map[string]string{"volume promote": "vol0\ndatabase\n", "volume member exclude vol0": "", "version": "", "volume promote --dr": "--dry-run\n"} {
 		args := append(strings.Fields(typed), "--generate-bash-completion")
 		for deadline := time.Now().Add(cmdtest.Timeout); ; {
 			cmd := exec.CommandContext(t.Context(), "blockrepl", args...)

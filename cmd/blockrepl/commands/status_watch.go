@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/urfave/cli/v2"
 )
 
@@ -67,7 +68,7 @@ type watch struct {
 	screen  *term.Screen    // nil if the output is printed line by line
 	now     *statusResponse // the last answer; nil: none yet
 	at      time.Time
-	rates   map[string]client.Rate
+	rates   map[string]overview.Rate
 	err     error    // the error of the latest poll
 	changes []string // a line for each state change that was seen, with its time; the newest first
 }
@@ -80,7 +81,7 @@ func (w *watch) update(s *statusResponse, err error, at time.Time) error {
 		if w.now != nil {
 			before = &w.now.ClusterStatus
 		}
-		w.rates = s.RatesSince(before, at.Sub(w.at))
+		w.rates = overview.RatesSince(&s.ClusterStatus, before, at.Sub(w.at))
 		for _, text := range changesOf(before, &s.ClusterStatus) {
 			w.changes = append([]string{at.Format(time.TimeOnly) + " " + text}, w.changes...)
 		}

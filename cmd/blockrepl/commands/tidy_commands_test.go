@@ -28,7 +28,7 @@ func TestTidyDocumentsNameCommandsAndOptionsThatExist(t *testing.T) {
 				for _, word := range words[i+1:] {
 					typed = append(typed, strings.Trim(word, "`).,"))
 				}
-				l := translate(app.Commands, typed)
+				l := parseLine(app.Commands, typed)
 				c := l.command
 				if c == nil {
 					t.Errorf("%s: no command in %q", doc, line)

@@ -115,7 +115,8 @@ func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	}
 	forPrograms := []string{"docs/platforms/api.md", "docs/backup/archive.md", "docs/security/projects.md", "docs/shares/shares.md", "docs/platforms/terraform.md"}
 	source := readDoc(t, "deploy/terraform/kinds.go")
-	for _, name := range []string{"archive_current", "archive_resource", "cause", "client", "project_resource", "share", "share_resource", "snapshot_resource", "volume_resource"} {
+	for _, name := range []string{"archive_current", "archive_resource", "archive_setting", "cause", "client", "lifecycle", "project_resource",
+		"share", "share_commands", "share_resource", "snapshot_resource", "volume_resource"} {
 		source += readDoc(t, "blockrepl/client/"+name+".go")
 	}
 	found := 0
@@ -124,7 +125,7 @@ func TestTidyPagesNameKeysThatExist(t *testing.T) {
 			if strings.HasPrefix(m[1], "blockrepl_") {
 				continue // a metric
 			}
-			if slices.Contains(forPrograms, doc) && regexp.MustCompile(`"`+m[1]+`[",]`).MatchString(source) {
+			if slices.Contains(forPrograms, doc) && regexp.MustCompile(`["&]`+m[1]+`[",]`).MatchString(source) {
 				continue
 			}
 			if found++; !slices.Contains(keys, m[1]) {

@@ -32,8 +32,7 @@ func registerNoun(path string, rank int, usage, help string) {
 	register(parent, rank, func() *cli.Command { return noun(path, usage, help, commandsOf(path)...) })
 }
 
-// tree returns all commands, in the order in which the help lists them. Their spellings in release 0.3.0 are in
-// aliases.go.
+// tree returns all commands, in the order in which the help lists them.
 func tree() []*cli.Command { return commandsOf("") }
 
 func commandsOf(noun string) (commands []*cli.Command) {

@@ -61,6 +61,7 @@ var sharedFlags = map[string]string{
 	"accept-damage":  "continue although a scrub has found a difference",
 	"accept-loss":    "continue although data is given up",
 	"all":            "leave nothing out",
+	"as-platform":    "a plugin passes on the order of its platform's user",
 	"async":          "the server gets an asynchronous copy",
 	"at":             "a moment of a volume's past",
 	"cluster":        "the cluster's name",
@@ -114,7 +115,7 @@ func TestWrongGuessesGetASuggestion(t *testing.T) {
 		"create": `"volume create" or "snapshot create" or "project create" or "cert create"`, "scrub": `"volume scrub"`, "promot": `"volume promote"`,
 		"volume resise": `"volume resize"`, "volume member rm": `"volume member remove"`, "volume rename a b --dryrun": `"--dry-run"`,
 		"snapshot create db monday":   "blockrepl snapshot create db@monday",
-		"rollback db@monday":          "blockrepl snapshot rollback db@monday",
+		"rollback db@monday":          `"snapshot rollback"`,
 		"volume create --name db 10G": "NAME is an argument",
 	} {
 		if code, out, errs := runHere(t, strings.Fields(typed)...); code != term.ExitUsage || out != "" || !strings.Contains(errs, want) {

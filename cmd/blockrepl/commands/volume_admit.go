@@ -25,6 +25,9 @@ the old one that reconnects. This command lifts the bar.
 Stop the old VM or device first. If it still runs, it reconnects and overwrites newer data.
 A client that connects with a new, higher token= does not need this command.
 
+If the previous volume of this name was removed while it had no master, its clients are unknown.
+Every QEMU over TCP is then barred, whatever its token, until you admit the CLIENT '*'.
+
 EXAMPLES:
    blockrepl volume admit vol0 vm1
 

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -20,7 +22,7 @@ func volumeCloneCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "clone",
 		Usage:     "create a volume with what another one held at a snapshot",
-		UsageText: "blockrepl volume clone VOLUME@SNAPSHOT NAME [options]",
+		UsageText: "blockrepl volume clone VOLUME@SNAPSHOT NAME [VOLUME@SNAPSHOT NAME]... [options]",
 		Description: `Creates the volume NAME with what VOLUME held at SNAPSHOT, and copies it while VOLUME stays in
 use. Afterwards neither depends on the other. The new volume can be used when the command
 ends. It has the options of VOLUME, except its label and its schedule of snapshots, unless flags
@@ -34,14 +36,18 @@ While it is copied it is called NAME.partial. If that is interrupted, the same c
 continues it; to give it up, type "blockrepl volume remove NAME.partial". Until then a clone of
 anything else to NAME is refused.
 
+Several pairs clone the volumes of a snapshot that one command took of them all. All are checked
+first, and then cloned in turn; --json prints a list. If one fails, the error names the rest.
+
 EXAMPLES:
    blockrepl snapshot create vol0@monday && blockrepl volume clone vol0@monday test
    blockrepl volume clone vol0@monday test --servers d,e
    blockrepl volume clone vol0@monday test --copies 2 --tags ssd
    blockrepl volume clone vol0@-15m test
+   blockrepl volume clone db@nightly test-db log@nightly test-log
 ` + volumeExits,
 		Flags:  withTimeout(adminFlags(append(optionFlags(cloneOptions, cloneDefault), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
-		Action: adminAction(exactly("VOLUME@SNAPSHOT", "NAME"), volumeClone),
+		Action: adminAction(arguments{2, 2 * client.GroupMax, "VOLUME@SNAPSHOT and NAME"}, volumeClone),
 	}
 }
 
@@ -57,58 +63,95 @@ func cloneDefault(o *option.Option) string {
 }
 
 func volumeClone(c *cli.Context, a *client.Client) error {
-	volume, at, ok := strings.Cut(c.Args().First(), "@")
-	if !ok || at == "" {
-		return term.Usagef("volume clone: %q: want VOLUME@SNAPSHOT; to take a snapshot: blockrepl snapshot create %s@NAME", c.Args().First(), volume)
-	}
-	at, err := localMoment(at)
-	if err != nil {
-		return err
-	}
-	q := client.CloneRequest{At: at, To: c.Args().Get(1), Force: forced(c, "ignore-space", "no-majority"), DryRun: c.Bool("dry-run")}
-	q.IgnoreSpace, q.NoMajority = only(c, "ignore-space", q.Force), only(c, "no-majority", q.Force)
-	if !client.ValidName(q.To + client.PartialSuffix) {
-		return term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
-	}
-	if err := checkWord(q.To); err != nil {
-		return term.Usagef("volume clone: %w", err)
+	g := groupUse[client.CloneReport]{words: slices.Collect(slices.Chunk(c.Args().Slice(), 2)), show: printClone(c),
+		snapshot: func(r *client.CloneReport) *client.Snapshot { return &r.Snapshot }}
+	var requests []client.CloneRequest
+	for _, pair := range g.words {
+		volume, q, err := cloneRequest(c, pair)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(requests, func(other client.CloneRequest) bool { return other.To == q.To }) {
+			return term.Usagef("volume clone: two clones cannot have the name %s", q.To)
+		}
+		g.volumes, requests = append(g.volumes, volume), append(requests, q)
 	}
 	values, err := readOptions(c, cloneOptions)
 	if err != nil {
 		return err
 	}
-	q.Options = option.Fill(&q, values)
-	clone := func(ctx context.Context, volume string, q client.CloneRequest) (client.CloneReport, error) {
+	clone := func(ctx context.Context, a *client.Client, i int, dryRun bool) (client.CloneReport, error) {
+		q := requests[i]
+		q.Options, q.DryRun = option.Fill(&q, values), dryRun
 		progress := func(client.WorkStatus) {}
 		if w := c.App.ErrWriter; term.IsTerminal(w) {
 			progress = func(s client.WorkStatus) { fmt.Fprint(w, eraseLine+workText(&s)) }
 			defer fmt.Fprint(w, eraseLine)
 		}
-		return a.Clone(ctx, volume, q, progress)
+		return a.Clone(ctx, g.volumes[i], q, progress)
 	}
-	var r client.CloneReport
-	err = command(c, clone, volume, q, &r, func(w io.Writer) {
+	if len(requests) == 1 {
+		var r client.CloneReport
+		only := func(ctx context.Context, dryRun bool) (client.CloneReport, error) { return clone(ctx, a, 0, dryRun) }
+		err := clusterCommand(c, only, c.Bool("dry-run"), &r, func(w io.Writer) { g.show(w, &r, c.Bool("dry-run")) })
+		return explainPartial(err, requests[0].To)
+	}
+	g.run = func(ctx context.Context, i int, plan *client.CloneReport) (client.CloneReport, error) {
+		if plan == nil {
+			return clone(ctx, a, i, true)
+		}
+		requests[i].AtSeq = plan.Snapshot.Seq
+		return clone(ctx, a.ByID(plan.SourceUUID), i, false)
+	}
+	return g.perform(c)
+}
+
+// cloneRequest reads the arguments VOLUME@SNAPSHOT and NAME.
+func cloneRequest(c *cli.Context, pair []string) (volume string, q client.CloneRequest, err error) {
+	if len(pair) < 2 {
+		return "", q, term.Usagef("volume clone: %q is left over; each VOLUME@SNAPSHOT is followed by the NAME of its clone", pair[0])
+	}
+	volume, at, ok := strings.Cut(pair[0], "@")
+	if !ok || at == "" {
+		return "", q, term.Usagef("volume clone: %q: want VOLUME@SNAPSHOT; to take a snapshot: %v", pair[0], finding.Run("snapshot create", volume+"@NAME"))
+	}
+	q = client.CloneRequest{To: pair[1], IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority")}
+	if q.At, err = localMoment(at); err != nil {
+		return "", q, err
+	}
+	if !client.ValidName(q.To + client.PartialSuffix) {
+		return "", q, term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
+	}
+	return volume, q, nil
+}
+
+func printClone(c *cli.Context) func(io.Writer, *client.CloneReport, bool) {
+	return func(w io.Writer, r *client.CloneReport, dryRun bool) {
 		defer warnOverpromised(w, r.Warning)
-		defer warnDegraded(w, r.Volume, r.Degraded, q.DryRun)
-		if q.DryRun {
+		defer warnDegraded(w, r.Volume, r.Degraded, dryRun)
+		if dryRun {
 			fmt.Fprintf(w, "%s would hold what %s held at %s, with copies on %s\n", r.Volume, r.Source,
-				client.FormatTime(r.Bookmark.Time), strings.Join(r.Servers, " "))
+				client.FormatTime(r.Snapshot.Time), strings.Join(r.Servers, " "))
 			return
 		}
 		fmt.Fprintf(w, "%s holds what %s held at %s, with copies on %s; %s\n", r.Volume, r.Source,
-			client.FormatTime(r.Bookmark.Time), strings.Join(r.Servers, " "), attachHint(c, r.Volume, r.Servers...))
-	})
+			client.FormatTime(r.Snapshot.Time), strings.Join(r.Servers, " "), attachHint(c, r.Volume, r.Servers...))
+	}
+}
+
+// explainPartial adds the way out to the error of a clone to name that has left a partial volume.
+func explainPartial(err error, name string) error {
 	half, ok := errors.AsType[*client.CloneError](err)
 	if !ok {
 		return err
 	}
 	f := asFailure(half.Err)
-	next := fmt.Sprintf("type the same command again to continue, or give it up: blockrepl volume remove %s", half.Partial)
+	next := fmt.Sprintf("type the same command again to continue, or give it up: %v", finding.Run("volume remove", half.Partial))
 	if e, ok := errors.AsType[*client.CommandError](half.Err); ok && e.Code == client.CodeDamaged {
-		next = fmt.Sprintf("give it up: blockrepl volume remove %s; then clone another snapshot, or attach this one with --at to read the rest", half.Partial)
+		next = fmt.Sprintf("give it up: %v; then clone another snapshot, or attach this one with --at to read the rest", finding.Run("volume remove", half.Partial))
 	}
 	if half.Copied {
-		next = fmt.Sprintf("once that is fixed: blockrepl volume rename %s %s", half.Partial, q.To)
+		next = fmt.Sprintf("once that is fixed: %v", finding.Run("volume rename", half.Partial, name))
 	}
 	return afterChange(&term.Failure{Code: f.Code, Err: fmt.Errorf("volume clone: %w", &client.CloneError{Partial: half.Partial, Copied: half.Copied, Err: f.Err}), Next: next})
 }

@@ -57,8 +57,7 @@ func volumeCreate(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	q := client.CreateRequest{SizeBytes: int64(size), DryRun: c.Bool("dry-run")}
-	q.Force = forced(c, "ignore-space", "no-majority")
-	q.IgnoreSpace, q.NoMajority = only(c, "ignore-space", q.Force), only(c, "no-majority", q.Force)
+	q.IgnoreSpace, q.NoMajority = c.Bool("ignore-space"), c.Bool("no-majority")
 	option.Fill(&q, values)
 	var r client.CreateReport
 	return command(c, a.Create, name, q, &r, func(w io.Writer) {

@@ -33,7 +33,7 @@ Nothing may write to SOURCE meanwhile. It is one of:
    a raw file or a block device
    an image: qcow2, vmdk, vhd, vhdx, vdi or whatever else QEMU reads (needs qemu-img, qemu-nbd)
    a raw file or an image that is compressed with xz, gzip, zstd or bzip2
-   - for a raw disk on standard input; add --size if you know it, so that a short one is noticed
+   - for a raw disk on standard input; a pipe needs --size, so that a short one is noticed
    nbd://HOST[:PORT]/EXPORT or nbd+unix:///EXPORT?socket=PATH
    nbds://HOST[:PORT]/EXPORT?tls-certificates=DIR
 
@@ -162,9 +162,6 @@ func showImport(c *cli.Context, w io.Writer, r *importer.Report) {
 		fmt.Fprintf(w, "%s would hold %s (%s) on %s\n", r.Volume, r.Source, r.Format, on)
 	} else {
 		fmt.Fprintf(w, "%s would hold %s (%s, %s) on %s\n", r.Volume, r.Source, r.Format, size, on)
-	}
-	if r.Piped && !c.IsSet("size") && !c.Bool("dry-run") {
-		fmt.Fprintf(w, "the pipe delivered %d bytes; check that number, or add --size next time, since a pipe that breaks just ends\n", r.SourceBytes)
 	}
 	warn(w, r.SourceWarnings...)
 	warn(w, r.Shortfall)

@@ -21,7 +21,7 @@ import (
 
 func init() {
 	addLines("volume clone db@none odd",
-		"volume import $TMP/disk.raw imported --servers a",
+		"volume import $TMP/disk.raw imported --servers none",
 		"volume import $TMP/disk.raw db",
 		"volume import $TMP/none odd",
 	)
@@ -32,7 +32,7 @@ func init() {
 	}, {
 		request: `POST /v1/volumes/vm/begin-import {"size_bytes":1048576,"servers":["a"]}`,
 	}, {
-		request: `POST /v1/volumes/vm.partial/finish-import?uuid=${UUID_vm.partial} {"label":"web"}`,
+		request: `POST /v1/volumes/vm.partial/finish-import?uuid=${UUID_vm.partial} {"label":"web","receipt":"filled-${UUID_vm.partial}"}`,
 	}}})
 }
 
@@ -72,7 +72,7 @@ func strictPair(t *testing.T, pki string) (peers string, nbd client.Addr) {
 }
 
 func TestImportByAnAdminsCertificateAtAServerWithoutACopy(t *testing.T) {
-	pki := makePKI(t, "lab", "--server", "a=h", "--server", "b=h", "--client", "db1", "--admin", "eve", "--view", "wall")
+	pki := makePKI(t, "lab", "--for-server", "a=h", "--for-server", "b=h", "--for-client", "db1", "--for-admin", "eve", "--for-viewer", "wall")
 	host, nbd := strictPair(t, pki)
 	expect := func(stdin io.Reader, line string, code int, want string) string {
 		t.Helper()
@@ -88,7 +88,9 @@ func TestImportByAnAdminsCertificateAtAServerWithoutACopy(t *testing.T) {
 	}
 	disk := bytes.Repeat([]byte("odd"), 1<<20+1)
 	clear(disk[1<<20 : 2<<20])
-	const command = "volume import - vm --servers b --iops 50 --label web"
+	const command = "volume import - vm --servers b --iops 50 --label web --accept-incomplete"
+
+	expect(bytes.NewReader(disk), "volume import - vm", term.ExitRefused, "add --size")
 
 	expect(bytes.NewReader(disk), command+" --certificates "+pki+"/view-wall", term.ExitRefused, "certificate of wall")
 	expect(bytes.NewReader(disk), command+" --dry-run", term.ExitOK, "vm would hold standard input")
@@ -98,7 +100,7 @@ func TestImportByAnAdminsCertificateAtAServerWithoutACopy(t *testing.T) {
 	expect(bytes.NewReader(disk), command, term.ExitOK, "vm.partial is deleted")
 	expect(bytes.NewReader(disk), command, term.ExitRefused, "an import replaces nothing")
 	expect(nil, "volume create other.partial 1MiB", term.ExitOK, "")
-	expect(bytes.NewReader(disk), "volume import - other", term.ExitRefused, "no unfinished import")
+	expect(bytes.NewReader(disk), "volume import - other --size 4MiB", term.ExitRefused, "no unfinished import")
 
 	conf, err := client.LoadTLS(pki + "/client-db1")
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
@@ -23,8 +24,8 @@ func volumeListCommand() *cli.Command {
 		Name:      "list",
 		Usage:     "list the volumes, and the removed ones that can be undeleted",
 		UsageText: "blockrepl volume list [--all] [--on ID] [--state STATE] [--name TEXT] [--admin ADDR] [--json]",
-		Description: `Prints a line for each volume of the cluster: its size, how it is
-doing, which server leads it, and where its copies are, those in sync first. Servers that
+		Description: `Prints a line for each volume of the cluster: its size, the disk space that one copy uses without
+snapshots, how it is doing, which server leads it, and where its copies are. Servers that
 are in trouble stand above, marked with "!", then volumes that are not healthy. "blockrepl
 status" shows more. A standby, a volume with a share, and a volume that another cluster has
 taken over ("superseded"), are marked. Below are removed volumes that can be restored, and the
@@ -69,7 +70,7 @@ func volumeList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if note := concern.OfIgnorance(&cluster).Reason(); note != "" {
 		fmt.Fprintln(w, "! "+note)
 	} else if len(list.Volumes) == 0 {
-		fmt.Fprintln(w, sel.noVolumes("no volumes; to make one: blockrepl volume create NAME SIZE"))
+		fmt.Fprintln(w, sel.noVolumes("no volumes; to make one: "+finding.Run("volume create", "NAME", "SIZE").Text))
 	}
 	terminal := term.IsTerminal(w) // fold only on a terminal, because a script needs every line
 	printVolumes(w, list.Volumes, terminal && sel.mayFold(len(list.Volumes)))
@@ -112,7 +113,7 @@ func printVolumes(w io.Writer, list []client.VolumeLine, fold bool) {
 				foldedStandbys++
 			}
 		} else {
-			row := []string{v.Name, units.Bytes(v.SizeBytes), stateText(v.State, v.Standby), volumeMaster(v), volumePlaces(v)}
+			row := []string{v.Name, units.Bytes(v.SizeBytes), usedCell(v.UsedBytes), stateText(v.State, v.Standby), volumeMaster(v), volumePlaces(v)}
 			if hasProjects {
 				row = append(row, projectCell(v.Project))
 			}
@@ -138,9 +139,20 @@ func printRemoved(w io.Writer, list []client.KeptVolume) {
 			t.Row(v.Name, units.Bytes(v.SizeBytes), "former copy", "is deleted in "+term.Retention(v.KeptSeconds), projectCell(v.Project))
 			continue
 		}
-		t.Row(v.Name, units.Bytes(v.SizeBytes), "removed", "can be restored for "+term.Retention(v.KeptSeconds), projectCell(v.Project))
+		state := "removed"
+		if !v.Removed.IsZero() {
+			state += " " + client.FormatTime(v.Removed)
+		}
+		t.Row(v.Name, units.Bytes(v.SizeBytes), state, "can be restored for "+term.Retention(v.KeptSeconds), projectCell(v.Project))
 	}
 	t.Flush()
+}
+
+func usedCell(bytes *int64) string {
+	if bytes == nil {
+		return ""
+	}
+	return units.Bytes(*bytes) + " used"
 }
 
 func projectCell(project string) string {
@@ -168,7 +180,7 @@ func volumeMaster(v *client.VolumeLine) string {
 // members.
 func volumePlaces(v *client.VolumeLine) string {
 	if v.State == client.StateUnreachable {
-		return "last on " + strings.Join(v.Members, " ") + "; see: blockrepl status " + v.Name
+		return "last on " + strings.Join(v.Members, " ") + "; see: " + finding.Run("status", v.Name).Text
 	}
 	text := "in sync: " + term.OrNone(strings.Join(v.InSync, " "))
 	others := slices.DeleteFunc(slices.Clone(v.Members), func(id string) bool { return slices.Contains(v.InSync, id) })

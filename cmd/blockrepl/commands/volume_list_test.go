@@ -5,9 +5,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 func TestVolumeListShowsProblemsFirst(t *testing.T) {
@@ -43,4 +45,23 @@ func TestVolumeListMarksStandbysAndFoldsNoSupersededVolume(t *testing.T) {
 	wantAll(t, whole.String(), "healthy, standby", "healthy, superseded")
 	printVolumes(&folded, list, true)
 	wantAll(t, folded.String(), "healthy, superseded", "standbys among them: 1")
+}
+
+func TestListPageAndMetricsShowTheUseOfAVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewDiskCluster(t, 3, nil)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		o := operator{Cluster: c}
+		o.do("volume create db 8MiB --servers b,c --witnesses a", 0, "")
+		c.ConnectTo(1, "db").Write(0, servertest.Noise(servertest.Seeded(t), 1<<20))
+		o.settle()
+		o.do("volume list --name db", 0, "8 MiB  1 MiB used")
+		o.do("volume list --name db --json", 0, `"used_bytes": 1048576`)
+		wantAll(t, c.Page(0, "/"), `<td data-of="Used" class="n">1 MiB</td>`)
+		wantAll(t, c.Page(1, "/metrics?brief=1"), `blockrepl_volume_used_bytes{cluster="lab",volume="db"} 1.048576e+06`)
+		if strings.Contains(c.Page(0, "/metrics"), `blockrepl_volume_used_bytes{cluster="lab",volume="db"}`) {
+			t.Error("the witness reports a use")
+		}
+	})
 }

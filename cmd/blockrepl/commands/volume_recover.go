@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
 )
@@ -28,8 +29,9 @@ func volumeRecoverCommand() *cli.Command {
 		UsageText: "blockrepl volume recover VOLUME [--from FILE] [--no-majority] [--accept-loss]\nblockrepl volume recover --all",
 		Description: `Makes VOLUME again from its newest image, after all its copies have lost their data
 directories. It gets its size, options and servers back, and a new id. If the image's disk
-has the copy's log, the last writes and the snapshots return too; otherwise the command warns.
-"blockrepl disk list" names the images. See docs/servers/disasters.md.
+has the copy's log, the last writes and the snapshots return too; otherwise the command needs
+--accept-loss. "blockrepl disk list" names the images. Clients of the lost volume do not continue
+on the new one; restart them, or their hosts. See docs/servers/disasters.md.
 
 With --from it uses that image, and VOLUME may be a new name. With --all it recovers each
 unreachable volume that has an image; if one volume fails, the others continue. If any other
@@ -43,7 +45,7 @@ EXAMPLES:
 		Flags: withTimeout(adminFlags(
 			&cli.StringFlag{Name: "from", Usage: "use the image `FILE`, as \"disk list\" names it"},
 			&cli.BoolFlag{Name: "all", Usage: "recover all unreachable volumes that have an image"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "use a partial image, or give up a copy or a log that cannot be used"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "use an image that may lack writes or snapshots, or give up a copy with its journal"},
 			noMajorityFlag(), dryRunFlag()), recoverTimeout),
 		Action: adminAction(anyArguments, volumeRecover),
 	}
@@ -131,7 +133,7 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 	case len(done) > 0:
 		fmt.Fprintln(c.App.Writer, afterRecovery)
 	case err == nil:
-		fmt.Fprintln(c.App.Writer, "no unreachable volume has an image; `blockrepl status` says what the others need")
+		fmt.Fprintln(c.App.Writer, "no unreachable volume has an image; `"+finding.Run("status").Text+"` says what the others need")
 	}
 	return err
 }

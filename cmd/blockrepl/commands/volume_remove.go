@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
 )
 
@@ -20,11 +21,14 @@ func volumeRemoveCommand() *cli.Command {
 		Description: `Removes VOLUME while its servers run, and its name is free at once. What it held is
 kept for seven days, in which "blockrepl volume undelete" brings it back; then the space is
 free. A block device keeps its content until something else is written to it. A server that
-is away removes VOLUME when it is back. A project beyond its --max-retained loses it earlier.
+is away removes VOLUME when it is back. A server that lacks space deletes its copy earlier.
 
 On a terminal it asks for the volume's name; elsewhere it needs --yes. It refuses while
 clients are attached, unless --disconnect sends them away. --no-majority gives up a volume
 whose servers do not answer: if they return, they keep it for seven days.
+
+VOLUME~UUID deletes a removed volume for good. A script needs --accept-loss for that, and
+also if VOLUME has a held snapshot, or if all its disks are nearly full.
 
 EXAMPLES:
    blockrepl volume remove vol1
@@ -35,7 +39,8 @@ EXAMPLES:
 		Flags: adminFlags(
 			yesFlag(), dryRunFlag(),
 			disconnectFlag(), noMajorityFlag(),
-			&cli.BoolFlag{Name: "accept-loss", Usage: "delete a former copy although the volume still needs its data"},
+			acceptLossFlag("snapshots, or data that exists nowhere else"),
+			&cli.BoolFlag{Name: "as-platform", Usage: "pass on a user's order to Proxmox, whose snapshots go with the volume"},
 			&cli.StringFlag{Name: "copy", Usage: "remove only the copy of `SERVER`, which no longer belongs to VOLUME"},
 		),
 		Action: adminAction(oneVolume, volumeRemove),
@@ -47,9 +52,8 @@ func volumeRemove(c *cli.Context, a *client.Client) error {
 	if strings.Contains(name, "@") {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("volume remove: %s is no volume", name), Next: "to remove the snapshot: blockrepl snapshot remove " + name}
 	}
-	force := forced(c, "disconnect", "no-majority", "accept-loss")
-	q := client.RemoveRequest{Copy: c.String("copy") != "", DryRun: c.Bool("dry-run"), Force: force,
-		Disconnect: only(c, "disconnect", force), NoMajority: only(c, "no-majority", force), AcceptLoss: only(c, "accept-loss", force)}
+	q := client.RemoveRequest{Copy: c.String("copy") != "", DryRun: c.Bool("dry-run"),
+		Disconnect: c.Bool("disconnect"), NoMajority: c.Bool("no-majority"), AcceptLoss: c.Bool("accept-loss"), AsPlatform: c.Bool("as-platform")}
 	is := would(c, "is", "would be")
 	var r client.RemoveReport
 	if server := c.String("copy"); server != "" {
@@ -65,18 +69,22 @@ func volumeRemove(c *cli.Context, a *client.Client) error {
 	if err := confirm(c, fmt.Sprintf("This %s %s. Type its name to continue:", what, name), name); err != nil {
 		return err
 	}
-	return command(c, a.Remove, name, q, &r, func(w io.Writer) {
+	show := func(w io.Writer) {
 		if strings.Contains(name, "~") && r.KeptSeconds == 0 {
 			fmt.Fprintf(w, "%s %s deleted for good\n", name, is)
 			return
 		}
 		fmt.Fprintf(w, "%s %s removed", name, is)
 		if r.KeptSeconds > 0 {
-			fmt.Fprintf(w, "; to have it back within %s: blockrepl volume undelete %s", term.Retention(r.KeptSeconds), name)
+			fmt.Fprintf(w, "; to have it back within %s: %v", term.Retention(r.KeptSeconds), finding.Run("volume undelete", name))
 		} else {
-			fmt.Fprint(w, " for good, because it has no data to keep, or does not fit into its project's --max-retained")
+			fmt.Fprint(w, " for good, because it has no data to keep")
 		}
 		fmt.Fprintln(w)
 		warn(w, r.Warning)
+	}
+	return acceptingLoss(c, name, func(accept bool) error {
+		q.AcceptLoss = accept
+		return command(c, a.Remove, name, q, &r, show)
 	})
 }

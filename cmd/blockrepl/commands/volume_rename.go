@@ -37,7 +37,7 @@ EXAMPLES:
 				return term.Usagef("volume rename: %w", err)
 			}
 			var r client.RenameReport
-			return command(c, a.Rename, name, client.RenameRequest{To: to, KeepShares: c.Bool("keep-shares"), DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
+			return command(c, a.Rename, name, client.RenameRequest{To: to, KeepShares: c.Bool("keep-shares"), DryRun: c.Bool("dry-run"), NoMajority: c.Bool("no-majority")}, &r, func(w io.Writer) {
 				fmt.Fprintf(w, would(c, "%s is called %s now", "%s would be called %s"), name, to)
 				if slices.Contains(r.OldNames, name) {
 					fmt.Fprintf(w, "; its clients can continue using %s until they detach", name)

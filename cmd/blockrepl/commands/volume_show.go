@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharetext"
 	"github.com/urfave/cli/v2"
@@ -47,7 +48,7 @@ EXIT STATUS:
 type shownVolume struct {
 	client.ClusterVolume
 	Options   option.Values         `json:"options"` // only the member options, if no server answers for the volume
-	Snapshots []client.Bookmark     `json:"snapshots"`
+	Snapshots []client.Snapshot     `json:"snapshots"`
 	Attached  map[string][]string   `json:"clients"` // the attached clients, by the server that they use
 	Backup    *client.ArchiveStatus `json:"backup,omitempty"`
 	// At most one of Share and DormantShare is set; see client.ShareList.
@@ -68,9 +69,9 @@ func volumeShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 		return err
 	}
 	if len(s.ClusterVolumes) != 1 {
-		return fmt.Errorf("server %s does not report on the cluster; type: blockrepl status %s", s.Server, s.volume)
+		return fmt.Errorf("server %s does not report on the cluster; type: %v", s.Server, finding.Run("status", s.volume))
 	}
-	v := shownVolume{ClusterVolume: s.ClusterVolumes[0], Snapshots: []client.Bookmark{}, Attached: map[string][]string{}}
+	v := shownVolume{ClusterVolume: s.ClusterVolumes[0], Snapshots: []client.Snapshot{}, Attached: map[string][]string{}}
 	v.Options = memberOptions(v.Roster, v.Master)
 	if v.Detail != nil {
 		v.Options = v.Options.With(option.OfStatus(v.Detail))
@@ -82,11 +83,11 @@ func volumeShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 		v.DormantShare = &s.DormantShares[0]
 	}
 	a.Passed = nil
-	list, err := a.ByID(v.UUID).Bookmarks(ctx, v.Name)
+	list, err := a.ByID(v.UUID).Snapshots(ctx, v.Name)
 	if err != nil {
 		v.SnapshotsUnknown = err.Error()
 	}
-	v.Snapshots = append(v.Snapshots, slices.DeleteFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Automatic && !c.Bool("all") })...)
+	v.Snapshots = append(v.Snapshots, slices.DeleteFunc(list.Snapshots, func(b client.Snapshot) bool { return b.Automatic && !c.Bool("all") })...)
 	v.SnapshotsStale = list.Stale
 	maps.Copy(v.Attached, list.Clients)
 	if c.Bool("json") {
@@ -141,11 +142,13 @@ func (v *shownVolume) print(c *cli.Context, st *client.ClusterStatus) {
 	case v.SnapshotsUnknown != "":
 		fmt.Fprintln(w, "the snapshots are unknown: "+v.SnapshotsUnknown)
 	case len(v.Snapshots) == 0 && !v.SnapshotsStale:
-		fmt.Fprintf(w, "no snapshots; to take one: blockrepl snapshot create %s@NAME\n", v.Name)
+		fmt.Fprintf(w, "no snapshots; to take one: %v\n", finding.Run("snapshot create", v.Name+"@NAME"))
 	default:
 		fmt.Fprintln(w, "SNAPSHOTS")
-		printSnapshots(c, client.BookmarkList{Volume: v.Name, Bookmarks: v.Snapshots})
-		warnIncomplete(w, &client.BookmarkList{Volume: v.Name, Stale: v.SnapshotsStale})
+		printSnapshots(c, client.VolumeSnapshots{Volume: v.Name, Snapshots: v.Snapshots})
+		if err := (&client.VolumeSnapshots{Volume: v.Name, Stale: v.SnapshotsStale}).CheckCurrent(); err != nil {
+			fmt.Fprintln(w, err)
+		}
 	}
 }
 
@@ -174,6 +177,9 @@ func (v *shownVolume) facts(st *client.ClusterStatus) [][2]string {
 	if d := v.Detail; d != nil {
 		if v.Clients() == 0 {
 			add("clients", "none")
+		}
+		if len(d.Barred) > 0 {
+			add("barred", someOf(d.Barred)+"; once a client's old VM or device is stopped: "+finding.Run("volume admit", v.Name, "CLIENT").Text)
 		}
 		add("journal", fmt.Sprintf("%s; %s", units.Bytes(d.JournalBytes), positionText(d)))
 		add("backup", backupText(v.Backup))

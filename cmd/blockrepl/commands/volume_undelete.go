@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"fmt"
 	"io"
 
@@ -30,16 +29,8 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(noMajorityFlag(), dryRunFlag()),
 		Action: adminAction(oneVolume, func(c *cli.Context, a *client.Client) error {
-			undelete := func(ctx context.Context, name string, q client.RestoreRequest) (client.RestoreReport, error) {
-				r, err := a.Restore(ctx, name, q)
-				if err == nil && r.Waits != "" { // a server of 0.5.0 answers this failure with a report
-					err = &client.CommandError{Code: client.CodeIncomplete, Next: "check with: blockrepl status " + r.Volume,
-						Text: fmt.Sprintf("volume %s is undeleted, but clients cannot use it yet: %s", r.Volume, r.Waits)}
-				}
-				return r, err
-			}
 			var r client.RestoreReport
-			return command(c, undelete, c.Args().First(), client.RestoreRequest{DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
+			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{DryRun: c.Bool("dry-run"), NoMajority: c.Bool("no-majority")}, &r, func(w io.Writer) {
 				defer warnOverpromised(w, r.Warning)
 				if c.Bool("dry-run") {
 					fmt.Fprintf(w, "%s would be back\n", r.Volume)

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -37,7 +38,8 @@ ends. For another browser, start the command again.
 
 With --host the page has the rights of your certificate: it shows only your projects, and offers
 only the commands that your role may run. Without --host it asks this host's server, as an admin.
-While the server is away, the page says so and keeps trying. --timeout bounds each try.
+With several servers, as in --host host-a,host-b, the page continues through the next one. While
+none answers, the page says so and keeps trying. --timeout bounds each try.
 
 Ctrl-C ends the command. If a button's command is still running then, it is interrupted as it
 would be on the command line, and the exit status is 1. A restore continues on the servers.
@@ -95,7 +97,10 @@ func remoteOf(c *cli.Context, a *client.Client) (r web.Remote, err error) {
 		return r, err
 	}
 	a.Passed = nil
-	r = web.Remote{Client: a, Identity: access.Identity{Role: access.Admin}, Flags: []string{"--admin", string(a.Addr())}}
+	r = web.Remote{Client: a, Identity: access.Identity{Role: access.Admin}, Flags: []string{"--admin", cmp.Or(string(w.Admin), string(a.Addr()))}}
+	if w.unnamed {
+		r.Flags = nil
+	}
 	var cert *x509.Certificate
 	if w.Host != "" {
 		dir, err := w.certificateDir()
@@ -113,13 +118,22 @@ func remoteOf(c *cli.Context, a *client.Client) (r web.Remote, err error) {
 			r.Flags = append(r.Flags, "--certificates", whole)
 		}
 	}
+	answered := false // polls do not overlap
 	r.Poll = func(ctx context.Context) (client.ClusterStatus, error) {
-		return pollForPage(ctx, a, cert, c.Duration("timeout"))
+		status, err := pollForPage(ctx, a, cert, c.Duration("timeout"))
+		if lost, ok := errors.AsType[*client.NoAnswerError](err); ok && answered {
+			lost.Next = "start the server again" // the address is right, because it has answered before
+		}
+		if err != nil {
+			return status, asFailure(err)
+		}
+		answered = true
+		return status, nil
 	}
 	return r, nil
 }
 
-// pollForPage returns the cluster's status, or an error with advice. cert is nil for this host's server.
+// pollForPage returns the cluster's status. cert is nil for this host's server.
 func pollForPage(ctx context.Context, a *client.Client, cert *x509.Certificate, timeout time.Duration) (client.ClusterStatus, error) {
 	if cert != nil && time.Now().After(cert.NotAfter) { // an open connection would outlive the certificate
 		return client.ClusterStatus{}, &term.Failure{Code: term.ExitUsage, Err: fmt.Errorf("your certificate expired at %s", client.FormatTime(cert.NotAfter)),
@@ -127,9 +141,5 @@ func pollForPage(ctx context.Context, a *client.Client, cert *x509.Certificate, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	status, err := a.ClusterStatus(ctx, "")
-	if err != nil {
-		return status, asFailure(err)
-	}
-	return status, nil
+	return a.ClusterStatus(ctx, "")
 }

@@ -23,3 +23,13 @@ func RemoteAddr(host string) (client.Addr, error) {
 	}
 	return addr, nil
 }
+
+// checkHosts validates a list of hosts that are separated by commas.
+func checkHosts(list string) error {
+	for host := range strings.SplitSeq(list, ",") {
+		if _, err := RemoteAddr(strings.TrimPrefix(host, " ")); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -95,7 +95,7 @@ func (c *Config) checkAddresses(p *problems) {
 	take("metrics", c.Metrics)
 	c.checkMetricsFrom(p)
 	if c.Host != "" {
-		if _, err := RemoteAddr(c.Host); err != nil {
+		if err := checkHosts(c.Host); err != nil {
 			p.addf("host: %w", err)
 		}
 	}

@@ -23,15 +23,15 @@ type Config struct {
 	Peers    client.Addr   `toml:"peers"`
 	Admin    client.Addr   `toml:"admin"`
 	Metrics  client.Addr   `toml:"metrics"`  // a second, read-only HTTP address; "" = none
-	Loopback string        `toml:"loopback"` // which local users may connect to nbd and admin on loopback
+	Loopback string        `toml:"loopback"` // which local users may use the TCP ports
 	Log      string        `toml:"log"`
 	LogLevel string        `toml:"log_level"`
 	Insecure bool          `toml:"insecure"`
 	Door     bool          `toml:"door"` // be a proxy: hold no volumes, and only serve clients
 	Pprof    bool          `toml:"pprof"`
-	// MetricsFrom lists the other hosts and networks that may read Metrics. If it is nil, every host may.
+	// MetricsFrom lists the hosts and networks that may read Metrics. Root and the server's user always may.
 	MetricsFrom []string `toml:"metrics_from"`
-	// DoorBackups lets the clients of a limited door open the door's backups without an operator's certificate.
+	// DoorBackups lets the clients on other hosts, and all clients of a limited door, open backups without an operator's certificate.
 	DoorBackups bool `toml:"door_backups"`
 	// WriteOnce allows images to reflink large writes from the journal, where the file system can.
 	WriteOnce bool `toml:"write_once"`
@@ -87,7 +87,7 @@ type NBDTLS struct {
 	Mode    string       `toml:"mode"` // off, allow, require
 	Cert    string       `toml:"cert"`
 	Key     string       `toml:"key"`
-	CA      string       `toml:"ca"` // "" = client certificates are not asked for
+	CA      string       `toml:"ca"` // "" = client certificates are not asked for; but see Complete
 	Clients []Permission `toml:"client"`
 }
 
@@ -126,7 +126,7 @@ func Default() *Config {
 		Data:     "/var/lib/blockrepl",
 		Images:   "file:",
 		Admin:    "127.0.0.1:10811",
-		Loopback: LoopbackOpen,
+		Loopback: LoopbackRestricted,
 		Log:      "text",
 		LogLevel: "info",
 		Balance:  balanceOff,
@@ -145,15 +145,15 @@ func Default() *Config {
 	}
 }
 
-// The defaults of a volume.
-const (
-	defaultOnDegraded = "suspend"
-	DefaultKeep       = Size(4 << 30)
-)
+// DefaultKeep is the default of a volume's option keep.
+const DefaultKeep = Size(4 << 30)
 
-// Complete applies the defaults that depend on other keys: a single server needs no server list, and a volume
-// without one is placed on all servers.
+// Complete applies the defaults that depend on other keys: a single server needs no server list, a volume without one
+// is placed on all servers but the doors, and a client that must use TLS needs a certificate of the servers' CA.
 func (c *Config) Complete() {
+	if c.NBDTLS.Mode == "require" && !c.Insecure {
+		c.NBDTLS.CA = cmp.Or(c.NBDTLS.CA, c.PeerTLS.CA)
+	}
 	if len(c.NBD) == 0 {
 		c.NBD = []client.Addr{"127.0.0.1:10809"}
 	}
@@ -171,14 +171,15 @@ func (c *Config) Complete() {
 		if v.isPlaced() {
 			continue // the cluster chooses its servers; the defaults of `volume create` apply
 		}
-		if len(v.Servers) == 0 { // default: every server without another role
-			for _, s := range c.Servers {
-				if !slices.Contains(v.all(), s.ID) {
-					v.Servers = append(v.Servers, s.ID)
-				}
+		if len(v.Servers) > 0 {
+			continue
+		}
+		for _, s := range c.Servers {
+			if !s.Door && !slices.Contains(v.all(), s.ID) {
+				v.Servers = append(v.Servers, s.ID)
 			}
 		}
-		v.OnDegraded = cmp.Or(v.OnDegraded, defaultOnDegraded)
+		v.heals = v.Image == ""
 	}
 	for i, p := range c.NBDTLS.Clients {
 		c.NBDTLS.Clients[i].Access = cmp.Or(p.Access, AccessReadWrite)

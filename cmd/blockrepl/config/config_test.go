@@ -47,6 +47,22 @@ func parsed(t *testing.T, text string) (*Config, error) {
 	return cfg, err
 }
 
+// Bug: the volume of `setup` never healed, and without a line for on_degraded the failure of any server stopped it.
+func TestTableWithoutServersGetsTheDefaultsOfVolumeCreate(t *testing.T) {
+	base, _, _ := strings.Cut(goodConfig, "[[volume]]")
+	base += "[[server]]\nid = \"door\"\naddr = \"127.0.0.1:10830\"\ndoor = true\n[[volume]]\nname = \"vol0\"\nsize = \"1GiB\"\n"
+	for keys, want := range map[string]time.Duration{"": time.Hour, `heal_after = "off"`: 0, `servers = ["a", "b"]`: 0, `image = "/dev/vg0/vol0"`: 0} {
+		cfg, err := parsed(t, base+keys)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := cfg.ServerOptions(nil, nil).Volumes[0]
+		if max(0, got.Placement.HealAfter) != want || got.OnDegraded != 0 || len(got.Servers) != 2 {
+			t.Errorf("%q: got %+v, want two servers, no chosen policy, and healing after %v", keys, got, want)
+		}
+	}
+}
+
 func TestConfigurationInTheManualIsValid(t *testing.T) {
 	cfg, err := parsed(t, goodConfig)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -111,7 +112,7 @@ func (c *Config) checkDisksOfLogs(known []disks.Disk, logs []datadir.NamedLog, p
 		}
 		for _, n := range logs {
 			if home, _, _ := datadir.LoadHome(n.Log); home.Store == d.ID { // a damaged anchor names no store
-				p.addf("disk %q still holds the log of %s: keep its [[disk]] table until it is empty, and type: blockrepl disk drain %s/%[1]s", d.Name, n.Name, c.ID)
+				p.addf("disk %q still holds the log of %s: keep its [[disk]] table until it is empty, and type: %v", d.Name, n.Name, finding.Run("disk drain", c.ID+"/"+d.Name))
 				break
 			}
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 const certificateTime = "2006-01-02 15:04 MST"
@@ -19,7 +20,7 @@ func (c *Config) certificates(now time.Time) []client.CertificateStatus {
 
 // renewAdvice says how to replace a certificate.
 func (c *Config) renewAdvice(of client.CertificateStatus) string {
-	return client.CertificateNotes([]client.ServerStatus{{Server: c.ID, Certificates: []client.CertificateStatus{of}}})[0].Next
+	return wording.CertificateNotes([]client.ServerStatus{{Server: c.ID, Certificates: []client.CertificateStatus{of}}})[0].Next
 }
 
 // ExpiryWarnings returns a line for each certificate that has expired or will soon.

@@ -39,6 +39,8 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "peers", EnvVars: Env("PEERS"), Usage: "listen for other servers at `ADDR` (default: this server's addr)"},
 		&cli.StringFlag{Name: "admin", EnvVars: Env("ADMIN"), Usage: "listen for commands at `ADDR` (default: 127.0.0.1:10811)"},
 		&cli.StringFlag{Name: "metrics", EnvVars: Env("METRICS"), Usage: "also serve metrics and status, read-only, at `ADDR`"},
+		&cli.StringSliceFlag{Name: "metrics-from", EnvVars: Env("METRICS_FROM"), Usage: "admit a host or `NETWORK` to the metrics address (repeat for more)"},
+		&cli.StringFlag{Name: "loopback", EnvVars: Env("LOOPBACK"), Usage: "`open` admits every local user to the ports on loopback (default: restricted)"},
 		&cli.StringSliceFlag{Name: "server", EnvVars: Env("SERVERS"), Usage: "a server as `ID=HOST:PORT` (repeat; this one too)"},
 		&cli.StringSliceFlag{Name: "volume", EnvVars: Env("VOLUMES"), Usage: "a volume as `'NAME size=1GiB servers=a,b,c keep=4GiB'` (repeat)"},
 		&cli.StringFlag{Name: "place", EnvVars: Env("PLACE"), Usage: "where this server stands, as `zone=north,rack=r7`; copies are kept apart by it"},
@@ -53,7 +55,7 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "peer-tls-certificates", EnvVars: Env("PEER_TLS_CERTIFICATES"), Usage: "`DIR` with ca-cert.pem, server-cert.pem, server-key.pem, for TLS between servers"},
 		&cli.BoolFlag{Name: "insecure", EnvVars: Env("INSECURE"), Usage: "allow peers and commands off loopback without TLS: the network is trusted (default: refused)"},
 		&cli.BoolFlag{Name: "door", EnvVars: Env("DOOR"), Usage: "hold no volumes, and only serve those of the other servers (default: off)"},
-		&cli.BoolFlag{Name: "write-once", Value: true, EnvVars: Env("WRITE_ONCE"), Usage: "on XFS and btrfs, clone large writes from the journal into the image (default: on)"},
+		&cli.BoolFlag{Name: "write-once", Value: true, EnvVars: Env("WRITE_ONCE"), Usage: "on XFS, clone large writes from the journal into the image (default: on)"},
 		&cli.BoolFlag{Name: "pprof", EnvVars: Env("PPROF"), Usage: "serve Go profiles at the admin address (default: off)"},
 	}
 }
@@ -63,7 +65,7 @@ func (c *Config) override(ctx *cli.Context) error {
 	for name, field := range map[string]*string{
 		"cluster": &c.Cluster, "id": &c.ID, "data": &c.Data, "journal": &c.Journal, "log": &c.Log, "log-level": &c.LogLevel,
 		"peers": (*string)(&c.Peers), "admin": (*string)(&c.Admin), "metrics": (*string)(&c.Metrics),
-		"nbd-tls": &c.NBDTLS.Mode, "images": &c.Images,
+		"nbd-tls": &c.NBDTLS.Mode, "images": &c.Images, "loopback": &c.Loopback,
 	} {
 		if s := ctx.String(name); s != "" {
 			*field = s
@@ -106,6 +108,9 @@ func (c *Config) overrideLists(ctx *cli.Context) error {
 	}
 	if text := ctx.String("tags"); text != "" {
 		c.Tags = parse.List(text)
+	}
+	if list := values(ctx, "metrics-from"); len(list) > 0 {
+		c.MetricsFrom = list
 	}
 	if list := values(ctx, "nbd"); len(list) > 0 {
 		c.NBD = nil

@@ -10,7 +10,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"golang.org/x/sys/unix"
 )
@@ -94,9 +93,6 @@ func (c *Config) writesOnce(path string) string {
 
 // diskWriteNotes has a line for each [[disk]] table.
 func (c *Config) diskWriteNotes() (lines []string) {
-	if disks.AwaitsUpgrade(c.diskOptions()) {
-		return []string{"all writes pass through the journal in " + c.journalHome() + ", until `blockrepl disk upgrade` gives each disk its own"}
-	}
 	for _, d := range c.DiskConfigs() {
 		text := twiceInPool
 		if d.Path != "" {
@@ -108,7 +104,7 @@ func (c *Config) diskWriteNotes() (lines []string) {
 }
 
 func reflinkNote(path, journalDir string) string {
-	if err := image.CanReflink(path, journalDir); err != nil {
+	if err := image.CanWriteOnce(path, journalDir); err != nil {
 		return fmt.Sprintf("large writes go to the disk twice, because %v. With journal and images on one XFS they are written once", err)
 	}
 	return "large writes go to the disk once: images share blocks with the journal"

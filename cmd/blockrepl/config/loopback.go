@@ -55,13 +55,14 @@ func findSocketDiagnostics(s *checker, p *problems) {
 	}
 	if err := probeOwners(); err != nil {
 		p.addf("loopback: the kernel does not say who connects, so the ports on loopback refuse everyone: %w. "+
-			"Load the module tcp_diag, and add AF_NETLINK to RestrictAddressFamilies= in the server's unit", err)
+			"Load the module tcp_diag, and add AF_NETLINK to RestrictAddressFamilies= in the server's unit. "+
+			`Or use unix sockets, or admit every local user with loopback = "open"`, err)
 	}
 }
 
 // AccessNotes says who can use each port for clients and commands.
 func (c *Config) AccessNotes() (notes []string) {
-	const restrict = `; loopback = "restricted" prevents that`
+	const restrict = `; remove loopback = "open" to prevent that`
 	add := func(addr client.Addr, local, may string) {
 		switch {
 		case addr.Network() == "unix":
@@ -82,7 +83,7 @@ func (c *Config) AccessNotes() (notes []string) {
 	}
 	add(c.Admin, AdminSocket.users(), "run every command")
 	if c.PeerTLS.Cert == "" && len(c.Servers) > 1 {
-		notes = append(notes, fmt.Sprintf("anyone who reaches %s may act as a server; [peer_tls] prevents that", c.Peers))
+		add(c.Peers, AdminSocket.users(), "act as a server, because there is no [peer_tls]")
 	}
 	return notes
 }

@@ -7,7 +7,7 @@ import (
 
 // ShowsMetricsTo reports whether the key metrics_from admits a host.
 func (c *Config) ShowsMetricsTo(host netip.Addr) bool {
-	return c.MetricsFrom == nil || slices.ContainsFunc(c.MetricsFrom, func(text string) bool {
+	return slices.ContainsFunc(c.MetricsFrom, func(text string) bool {
 		return parseNetwork(text).Contains(host.Unmap().WithZone(""))
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -32,7 +31,6 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 		Insecure:    c.Insecure,
 		Logger:      log,
 		Fleet:       c.Fleet(),
-		Boot:        uploader.HostBoot(),
 	}
 	if !c.FixedTimeout && c.PeerTimeout == Default().PeerTimeout {
 		o.Silence = server.DefaultSilence
@@ -46,6 +44,9 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 	own := c.LocalVolumes()
 	for _, v := range c.Volumes {
 		vo := volume.Options{Name: v.Name, Size: int64(v.Size)}
+		if v.heals {
+			vo.Placement.HealAfter = heal.DefaultAfter
+		}
 		_ = vo.Use(v.Values()) // Config.Check reports an unknown server, and nothing else can be wrong
 		o.Untabled = append(o.Untabled, idsOf(slices.DeleteFunc(v.all(), func(id string) bool { return c.Server(id) != nil }))...)
 		if slices.ContainsFunc(own, func(o Volume) bool { return o.Name == v.Name }) {

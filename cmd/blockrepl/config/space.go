@@ -75,7 +75,7 @@ func (c *Config) logsOnDisks() bool {
 	usesData := func(d Disk) bool {
 		return d.Pool != "" && cmp.Or(d.Store, disks.Data) == disks.Data || d.Path != "" && d.Journal == "" && c.journalHome() != c.Data
 	}
-	return len(c.Disks) > 0 && !slices.ContainsFunc(c.Disks, usesData) && !disks.AwaitsUpgrade(c.diskOptions())
+	return len(c.Disks) > 0 && !slices.ContainsFunc(c.Disks, usesData)
 }
 
 // shortfall describes the space needed and the effect of lacking it, or returns "" if there is enough.

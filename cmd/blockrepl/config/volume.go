@@ -35,6 +35,8 @@ type Volume struct {
 	History string `toml:"history"`
 	// Options holds the volume's options that have no field above, and history.
 	Options option.Values `toml:"options,omitempty"`
+
+	heals bool // it heals by default, because the section names neither servers nor an image
 }
 
 // volumeKeys returns the valid keys of a [[volume]] section.
@@ -51,6 +53,7 @@ type volumeInput struct {
 }
 
 func (in *volumeInput) add(key, text string) (err error) {
+	in.Stored = true
 	switch o := option.Find(key); {
 	case strings.EqualFold(key, "name"):
 		in.name = text
@@ -82,9 +85,14 @@ func (c *Config) addVolume(in *volumeInput) {
 	}
 }
 
-// Slips returns a warning for each volume option whose value is valid, but is probably a typo. The warning says how the
+// Slips returns a warning for each option whose value is valid, but is probably a typo. The warning says how the
 // value was read.
-func (c *Config) Slips() []string { return c.slips }
+func (c *Config) Slips() []string {
+	if archive := c.EffectiveArchive(); archive.Unclear() != nil {
+		return append(slices.Clip(c.slips), fmt.Sprintf("%v; until then the backups of removed volumes are kept", archive.Unclear()))
+	}
+	return c.slips
+}
 
 // readVolumes adds the decoded [[volume]] sections to c. text is the file's content, which gives errors their line
 // numbers.

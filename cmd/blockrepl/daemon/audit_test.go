@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -65,7 +66,7 @@ func TestAppliedReloadIsRecordedWithItsKeys(t *testing.T) {
 	if err := r.apply(t.Context(), next); err != nil {
 		t.Fatal(err)
 	}
-	if e := onlyEntryOf(t, r.server.Audit()); e.Summary() != "reload changed=placement" || e.Outcome != client.OutcomeDone {
+	if e := onlyEntryOf(t, r.server.Audit()); wording.AuditSummary(e) != "reload changed=placement" || e.Outcome != client.OutcomeDone {
 		t.Errorf("the entry is %+v", e)
 	}
 }

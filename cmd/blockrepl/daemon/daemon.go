@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/front/clusterops"
 	"github.com/blockrepl/blockrepl/blockrepl/plugs"
@@ -143,9 +142,14 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	if options.Archive, err = d.cfg.Archive.Options(); err != nil {
 		return err
 	}
+	if d.users, err = newLocalUsers(d.cfg, d.log); err != nil {
+		return err
+	}
 	if options.TLS != nil {
 		d.remote = newRemoteListener()
 		options.Guest = d.guest
+	} else {
+		options.AdmitPeer = d.users.admitPeer
 	}
 	d.doors = d.newLimitedHost()
 	d.serving = make(chan struct{})
@@ -176,6 +180,11 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 		return err
 	}
 	d.exports.admission.followProjects(d.server, d.log)
+	watching, endWatching := context.WithCancel(context.WithoutCancel(ctx))
+	defer endWatching()
+	if d.exports.tenants, err = openTenants(watching, d.cfg.Data, d.exports.door.Release, d.log); err != nil {
+		return errors.Join(err, d.stop(false))
+	}
 	d.cfg.MarkMemberships(func(volume string) bool { return d.server.Volume(volume) != nil })
 	if err := d.startServing(ctx, open); err != nil {
 		return errors.Join(err, d.stop(false))
@@ -214,15 +223,12 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 
 // startServing starts the NBD and HTTP servers.
 func (d *process) startServing(ctx context.Context, open *listeners) (err error) {
-	if d.users, err = newLocalUsers(d.cfg, d.log); err != nil {
-		return err
-	}
 	d.users.trail = d.server.Audit()
 	if d.nbd, err = newNBDServer(d.cfg, d.exports, d.reloads, d.log); err != nil {
 		return err
 	}
 	options := admin.Options{Logger: d.log, Pprof: d.cfg.Pprof, MaxConnections: d.cfg.Limits.Capacity().Connections,
-		Certificates: d.reloads.keys.certificates, LimitedDoors: d.limitedDoors, Reconnect: d.reloads.admission.reconnect}
+		Certificates: d.reloads.keys.certificates, LimitedDoors: d.limitedDoors, Reconnect: d.reloads.admission.reconnect, Root: os.DirFS("/")}
 	if d.reloads.limited {
 		options.Intercept = d.answerAsLimitedDoor
 	}
@@ -232,8 +238,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
 	d.exports.registerImport(d.api)
 	d.reloads.register(d.api)
-	d.http = map[string]*http.Server{"admin": newLocalServer(d.api, d.api.RecordRefusal), "metrics": admin.NewMetricsServer(guardMetrics(d.reloads.cfg.Load, d.api))}
-	warnOfOpenMetrics(d.server, d.reloads.cfg.Load, d.log)
+	d.http = map[string]*http.Server{"admin": newLocalServer(d.api, d.api.RecordRefusal), "metrics": newMetricsServer(d.reloads.cfg.Load, d.api)}
 	if d.remote != nil {
 		d.http["remote"] = d.remote.server(d.cfg.Cluster, d.server.Trust(), d.api)
 	}
@@ -262,7 +267,7 @@ func (d *process) serve(ctx context.Context, ln listener) {
 		var err error
 		switch ln.service {
 		case "nbd":
-			err = d.nbd.Serve(ctx, d.users.guard(ln))
+			err = d.nbd.Serve(ctx, d.reloads.open.confine(ln, d.users.guard(ln), d.log))
 		case "metrics":
 			err = d.http[ln.service].Serve(admin.ListenMetrics(ln.Listener))
 		default:
@@ -280,8 +285,9 @@ func (d *process) serve(ctx context.Context, ln listener) {
 
 // warnOpen logs a warning if anyone on the network can write through ln.
 func (d *process) warnOpen(ln listener) {
-	if at := ln.Addr(); ln.service == "nbd" && d.cfg.NBDTLS.Mode != "require" && at.Network() == "tcp" && !client.Addr(at.String()).Local() {
-		d.log.Warn("anyone who reaches this address can read and write: set [nbd_tls] mode = \"require\", or restrict access to the network", "nbd", at.String())
+	certified := d.cfg.NBDTLS.Mode == "require" && d.cfg.NBDTLS.CA != ""
+	if ln.service == "nbd" && !certified && ln.addr != "" && !ln.addr.Local() {
+		d.log.Warn("anyone who reaches this address can read and write: set [nbd_tls] mode = \"require\", or restrict access to the network", "nbd", ln.Addr().String())
 	}
 }
 

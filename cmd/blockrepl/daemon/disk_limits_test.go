@@ -3,8 +3,6 @@ package daemon
 import (
 	"context"
 	"errors"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -132,10 +130,9 @@ func TestAllExportsOnAllServersShareTheLimit(t *testing.T) {
 		c.AwaitHealthy(0, 1, 2)
 		wantShares(2)
 
-		metrics := httptest.NewRecorder()
-		servertest.APIOf(c.Servers[2]).ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+		metrics := c.Page(2, "/metrics")
 		for _, want := range []string{`blockrepl_volume_limited{cluster="lab",volume="vol0"} 1`, `blockrepl_volume_limit_iops{cluster="lab",volume="vol0"} 100`} {
-			if !strings.Contains(metrics.Body.String(), want) {
+			if !strings.Contains(metrics, want) {
 				t.Errorf("the metrics lack %s", want)
 			}
 		}

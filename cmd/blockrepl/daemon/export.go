@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -43,6 +44,7 @@ type exports struct {
 	reach
 	outside   *limited.Cluster // set only on a limited door (a proxy for some volumes), where reach holds the same value
 	door      *door.Door
+	tenants   *tenants // nil for a server without unix sockets of its own; see Embed
 	queues    queueSets
 	conns     fair.Pool // the open exports
 	connsMax  int
@@ -104,7 +106,10 @@ func (e *exports) shows(ctx context.Context, c *nbd.Client, name string) bool {
 
 // admit refuses a client whose certificate is revoked, and has the cluster list any other certificate.
 func (e *exports) admit(ctx context.Context, c *nbd.Client) error {
-	if err := e.server.Trust().Admit(ctx, c.TLSCert); err != nil {
+	switch err := e.server.Trust().Admit(ctx, c.TLSCert); {
+	case errors.Is(err, trust.ErrUninformed): // unlike after ErrNotPermitted, clients try again
+		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
+	case err != nil:
 		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
 	}
 	if e.outside != nil {
@@ -147,12 +152,15 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if asksForBackup(name) {
 		return e.openBackup(ctx, c, name)
 	}
-	t, err := e.resolve(ctx, c, name, false)
+	t, err := e.resolveVisit(ctx, c, name)
+	defer func() {
+		if err != nil && t.tenant != nil {
+			e.tenants.drop(t.tenant, c, false)
+		}
+	}()
 	if err != nil {
 		return nil, info, err
 	}
-	// QEMU does not say whether it reconnects. Unlike Linux's driver and most tools that write, it asks for block status.
-	t.Resends = c.AsksBlockStatus()
 	var d volumeDisk
 	if t.failsOver() && !t.needsDoorToFence() {
 		d, info, err = e.openDirect(ctx, &t.Request, c)
@@ -164,6 +172,11 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	}
 	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly, sizeBytes: info.Size, team: door.TeamOf(d)}); err != nil {
 		return nil, info, errors.Join(err, d.Close())
+	}
+	if t.tenant != nil {
+		if err := e.tenants.serve(t.tenant, info.ReadOnly); err != nil {
+			return nil, info, errors.Join(err, d.Close())
+		}
 	}
 	if want := &t.Export; want.Queues > 1 {
 		d = e.queues.join(queueKey{want.Volume, t.Identity, want.Token}, want.Queues, d)
@@ -199,7 +212,7 @@ func (e *exports) register(ctx context.Context, c *nbd.Client, s *session) error
 	return nil
 }
 
-func (e *exports) openDoor(ctx context.Context, t *target, c *nbd.Client) (*door.Disk, nbd.Info, error) {
+func (e *exports) openDoor(ctx context.Context, t visit, c *nbd.Client) (*door.Disk, nbd.Info, error) {
 	if t.ID.IsZero() { // the door needs the volume's id, so open the volume once, which waits for its creation
 		first, _, err := e.open(ctx, &t.Request, c)
 		if err != nil {
@@ -209,13 +222,14 @@ func (e *exports) openDoor(ctx context.Context, t *target, c *nbd.Client) (*door
 		first.Close()
 		t.layout.ID = first.volume.UUID()
 	}
-	return e.door.Open(ctx, t.Request, c, door.Options{Layout: t.layout, Here: t.here, Patient: onThisHost(c.Addr) && !t.failsOver(), Greeted: c.Since})
+	return e.door.Open(ctx, t.Request, c, door.Options{Layout: t.layout, Here: t.here, Patient: onThisHost(c.Addr) && !t.failsOver(), Greeted: c.Since,
+		Origin: e.originOf(c, t.Request, t.tenant)})
 }
 
 // failsOver reports whether the client goes to another server by itself if this server's copy fails, as its token shows.
-// A client with the option "reconnects" only comes back to the same address.
+// A client that reconnects only comes back to the same address.
 func (t *target) failsOver() bool {
-	return t.here && t.Export.Token != 0 && t.Export.At == "" && !t.Export.Reconnects
+	return t.here && t.Export.Token != 0 && t.Export.At == "" && !t.Reconnects()
 }
 
 // needsDoorToFence reports whether a client with a token needs a door to fence its delayed writes, because it may

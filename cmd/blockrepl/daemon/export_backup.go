@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
+	"github.com/blockrepl/blockrepl/blockrepl/base/proc"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
@@ -97,16 +99,83 @@ func (e *exports) describeBackup(ctx context.Context, c *nbd.Client, name string
 	return b.info, nil
 }
 
-// openBackup implements Open for the export of a backup.
-func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (nbd.Disk, nbd.Info, error) {
-	b, r, err := e.findBackup(ctx, c, name)
+// openBackup implements Open for the export of a backup. The newest state and times such as -7d move, so a process that
+// may reconnect is bound to the state that it has got first.
+func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (_ nbd.Disk, _ nbd.Info, err error) {
+	id, visible, err := e.processOf(c)
 	if err != nil {
 		return nil, nbd.Info{}, err
 	}
-	if err := e.register(ctx, c, &session{Request: r, backup: b.owner, team: door.TeamOf(b.Disk)}); err != nil {
-		return nil, nbd.Info{}, errors.Join(err, b.Close())
+	var t *tenant
+	if visible {
+		t = e.tenants.join(c, isTenant(id, name))
 	}
-	return b.Disk, b.info, nil
+	defer func() {
+		if err != nil && t != nil {
+			e.tenants.drop(t, c, false)
+		}
+	}()
+	b, r, err := e.findBackup(ctx, c, boundName(name, t))
+	if err != nil {
+		return nil, nbd.Info{}, err
+	}
+	pin := client.PinOf(b.info.Name)
+	switch mayReconnect := r.Export.Reconnects || c.AsksBlockStatus(); {
+	case r.Export.At == pin:
+	case visible && mayReconnect:
+		t, err = e.bindToBackup(c, id, name, pin)
+	case r.Export.Reconnects:
+		err = fmt.Errorf("%w: this server cannot recognize the client when it reconnects, and the name may mean a later backup by then; open the export %s",
+			nbd.ErrNotPermitted, b.info.Name)
+	}
+	if err == nil {
+		err = e.register(ctx, c, &session{Request: r, backup: b.owner, team: door.TeamOf(b.Disk)})
+	}
+	if err == nil && t != nil {
+		err = e.tenants.serve(t, true)
+	}
+	switch {
+	case err != nil:
+		return nil, nbd.Info{}, errors.Join(err, b.Close())
+	case t == nil:
+		return b.Disk, b.info, nil
+	}
+	return &boundBackup{Disk: b.Disk, closed: func(left bool) { e.tenants.drop(t, c, left || door.HungUp(context.Cause(ctx))) }}, b.info, nil
+}
+
+// boundName returns the export name of the backup to which a process is bound, or name if t is nil.
+func boundName(name string, t *tenant) string {
+	if t == nil {
+		return name
+	}
+	want, _ := parseExportName(name) // asksForBackup has checked it
+	want.At = t.Request.Export.At
+	want.AsOf = ""
+	return client.ExportName(want).String()
+}
+
+// bindToBackup makes a process the tenant of the backup with this pin.
+func (e *exports) bindToBackup(c *nbd.Client, id proc.ID, name, pin string) (*tenant, error) {
+	t, err := e.tenants.add(c, id, name, door.Request{Export: client.ExportName{At: pin}})
+	if err == nil && t.Request.Export.At != pin {
+		err = fmt.Errorf("%w: another connection of the process has just opened another backup under that name", nbd.ErrHang)
+	}
+	return t, err
+}
+
+// boundBackup is a tenant's connection to its backup.
+type boundBackup struct {
+	nbd.Disk
+	left   atomic.Bool
+	closed func(left bool)
+}
+
+// Leave implements nbd.Leaver.
+func (b *boundBackup) Leave() { b.left.Store(true) }
+
+func (b *boundBackup) Close() error {
+	b.closed(b.left.Load())
+	return b.Disk.Close()
 }
 
 func (e *exports) findBackup(ctx context.Context, c *nbd.Client, name string) (*openedBackup, *door.Request, error) {
@@ -129,6 +198,8 @@ func (e *exports) findBackup(ctx context.Context, c *nbd.Client, name string) (*
 	case b != nil:
 	case e.outside != nil && !r.Operator && !e.config().DoorBackups:
 		err = fmt.Errorf("%w: a limited door opens backups only for an operator's certificate, unless its configuration has door_backups = true", nbd.ErrNotPermitted)
+	case onAnotherHost(c) && !r.Operator && !e.config().DoorBackups:
+		err = fmt.Errorf("%w: a client on another host opens backups only with an operator's certificate, unless the server's configuration has door_backups = true", nbd.ErrNotPermitted)
 	case e.outside != nil:
 		b = new(openedBackup)
 		b.Disk, b.info, err = e.door.OpenBackup(ctx, r, e.outside.AskOrder())
@@ -136,6 +207,13 @@ func (e *exports) findBackup(ctx context.Context, c *nbd.Client, name string) (*
 		b, err = e.readBackup(ctx, reader, &r.Export)
 	}
 	return b, r, err
+}
+
+// onAnotherHost reports whether a client has connected over a network. Its right to use the volumes does not extend to
+// the backups, which include those of removed volumes.
+func onAnotherHost(c *nbd.Client) bool {
+	from := hostOf(c.RemoteAddr)
+	return from.IsValid() && !from.IsLoopback()
 }
 
 // readBackup opens a backup in this server's archive.

@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -87,6 +86,31 @@ func TestOperatorOpensOnlyTheProjectsBackups(t *testing.T) {
 	})
 }
 
+func TestClientOnAnotherHostOpensBackupsOnlyIfTold(t *testing.T) {
+	withTeamBackups(t, func(t *testing.T, _ *servertest.Cluster, e *exports) {
+		open := func(from, role string, projects ...string) (nbd.Disk, error) {
+			c := &nbd.Client{RemoteAddr: tcpAddr(from)}
+			if role != "" {
+				c.TLSName, c.TLSCert = "ann", &x509.Certificate{SerialNumber: big.NewInt(1), URIs: client.Holder{Cluster: "lab", Role: role, Name: "ann"}.URLs(projects)}
+			}
+			disk, _, err := e.Open(t.Context(), c, "shop-db?backup")
+			return disk, err
+		}
+		for _, role := range []string{"", client.HolderClient} {
+			if _, err := open("192.0.2.7", role); !errors.Is(err, nbd.ErrNotPermitted) {
+				t.Errorf("the role %q: got %v, want a refusal", role, err)
+			}
+		}
+		disk, err := open("192.0.2.7", client.HolderOperator, "shop")
+		wantBackupOf(t, "shop-db", disk, err)
+		disk, err = open("127.0.0.1", "")
+		wantBackupOf(t, "shop-db", disk, err)
+		e.config = func() *config.Config { return &config.Config{DoorBackups: true} }
+		disk, err = open("192.0.2.7", "")
+		wantBackupOf(t, "shop-db", disk, err)
+	})
+}
+
 func TestOneProjectLeavesConnectionsToAnother(t *testing.T) {
 	withTeamBackups(t, func(t *testing.T, c *servertest.Cluster, e *exports) {
 		c.Must(c.Operator(0).CreateProject(t.Context(), "blog", client.ProjectRequest{Patterns: []string{"blog-*"}}))
@@ -102,30 +126,6 @@ func TestOneProjectLeavesConnectionsToAnother(t *testing.T) {
 			cancel()
 			synctest.Wait()
 		}
-	})
-}
-
-func TestProjectOfTheLastReleaseKeepsItsConnectionsUntilItHasABound(t *testing.T) {
-	withTeamBackups(t, func(t *testing.T, c *servertest.Cluster, e *exports) {
-		ctx := t.Context()
-		c.Must(nil, c.Servers[0].Directory().ChangeProjects(ctx, false, time.Now, func(t *directory.Metadata) ([]directory.Project, error) {
-			return directory.WithProject(t.Projects(), directory.Project{ID: "00000000000000a1", Name: "blog", Patterns: []string{"blog-*"}})
-		}))
-		e.connsMax = 4
-		wantAdmitted := func(want int) {
-			defer synctest.Wait()
-			ctx, cancel := context.WithCancel(ctx)
-			defer cancel()
-			for i := range e.connsMax {
-				err := e.register(ctx, new(nbd.Client), &session{Request: &door.Request{Export: client.ExportName{Volume: "blog-db"}}})
-				if (err == nil) != (i < want) {
-					t.Errorf("connection %d gives %v, want %d admitted", i, err, want)
-				}
-			}
-		}
-		wantAdmitted(4)
-		c.Must(c.Operator(0).SetProject(ctx, "blog", client.ProjectRequest{RetainedBytes: new(int64(client.DefaultRetained))}))
-		wantAdmitted(2)
 	})
 }
 

@@ -6,6 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -54,5 +60,44 @@ func TestOnlyReadersOfAllVolumesOpenBackups(t *testing.T) {
 	all.Volumes = []string{"vol0"}
 	if revoked := e.admission.change(newPermissions([]config.Permission{all})); len(revoked) != 1 {
 		t.Errorf("a reload that limits the client revokes %d sessions, want its backup", len(revoked))
+	}
+}
+
+// Bug: a QEMU that reconnected to vol0?backup read on in a later state.
+func TestProcessReconnectsToTheBackupThatItHasOpened(t *testing.T) {
+	store := storetest.NewMemoryStore()
+	w := modeltest.NewWorld(t, 1, nil, store)
+	w.Busy = 0
+	w.Put(0, archive.BlockBytes)
+	w.NextBase(retention.Keep{})
+	h := startVMHost(t)
+	h.server.Uploader().Use(&uploader.Options{Store: objstore.ReadOnly{Store: store}})
+	export := modeltest.VolumeID.String() + "?backup&reconnects"
+	open := func(pid int, leaves bool) string {
+		t.Helper()
+		d, info, err := h.Open(t.Context(), &nbd.Client{Addr: "unix:uid=7", PID: pid}, export)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if leaves {
+			d.(nbd.Leaver).Leave()
+		}
+		d.Close()
+		return info.Name
+	}
+	vm := h.newProcess()
+	first := open(vm, false)
+	w.Put(0, archive.BlockBytes)
+	w.Send(0, false)
+	var err error
+	if h.tenants, err = openTenants(t.Context(), h.config().Data, h.door.Release, slog.New(slog.DiscardHandler)); err != nil { // as after a restart
+		t.Fatal(err)
+	}
+	newest := open(h.newProcess(), true)
+	if again, afterGoodbye := open(vm, true), open(vm, true); newest == first || again != first || afterGoodbye != newest {
+		t.Errorf("the process got %s, then %s, and after its goodbye %s; the newest is %s", first, again, afterGoodbye, newest)
+	}
+	if _, err := h.connect(0, export); !errors.Is(err, nbd.ErrNotPermitted) || !strings.Contains(err.Error(), newest) {
+		t.Errorf("an unknown process: got %v, want a refusal that names %s", err, newest)
 	}
 }

@@ -42,7 +42,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 func dirtyBitmaps(ctx context.Context, v *volume.Volume) []string {
 	list := v.PointInTime().AllSnapshots(ctx)
 	var names []string
-	for _, b := range list.Bookmarks {
+	for _, b := range list.Snapshots {
 		if !b.Automatic { // automatic snapshots are numerous and short-lived
 			names = append(names, dirtyBitmap+b.Name)
 		}

@@ -15,11 +15,7 @@ import (
 )
 
 // exportName is a parsed export name. An empty volume selects the server's only one. Unknown options are
-// rejected, so that a typo never falls back to a default. There is one option beyond those of
-// client.ExportName:
-//
-//	grows       has no effect. attach of 0.3.0 uses it to detect servers that
-//	            serve a resized volume on existing connections
+// rejected, so that a typo never falls back to a default.
 type exportName client.ExportName
 
 func parseExportName(s string) (exportName, error) {
@@ -120,10 +116,8 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 		}
 	case "reconnects":
 		n.Reconnects, err = switchOption(key, value, hasValue)
-	case "grows": // `blockrepl attach` of 0.3.0 tests whether the server accepts this option
-		_, err = switchOption(key, value, hasValue)
 	default:
-		return fmt.Errorf("%s %q%s", client.UnknownOptionText, key, term.DidYouMean(key, []string{"client", "token", "takeover", "readonly", "stale", "at", "backup"}))
+		return fmt.Errorf("unknown option %q%s", key, term.DidYouMean(key, []string{"client", "token", "takeover", "readonly", "stale", "at", "backup"}))
 	}
 	return err
 }

@@ -21,7 +21,6 @@ func TestExportNames(t *testing.T) {
 		{"vol0?token=7&since=12", exportName{Volume: "vol0", Token: 7, Since: 12}},
 		{"vol0?takeover=0", exportName{Volume: "vol0"}},
 		{"vol0?readonly", exportName{Volume: "vol0", ReadOnly: true}},
-		{"vol0?readonly&grows", exportName{Volume: "vol0", ReadOnly: true}},
 		{"vol0?token=7&queues=4", exportName{Volume: "vol0", Token: 7, Queues: 4}},
 		{"vol0?backup&at=-7d", exportName{Volume: "vol0", Backup: true, At: "-7d"}},
 		{"?stale=ok", exportName{Stale: true}},

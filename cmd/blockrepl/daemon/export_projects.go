@@ -36,7 +36,7 @@ func (e *exports) teamOf(r *door.Request) string {
 	if e.outside != nil { // a limited door knows no projects; see session.team
 		return ""
 	}
-	return e.server.Projects().LimitedTeam(r.Export.Volume)
+	return e.server.Directory().Metadata().TeamOf(r.Export.Volume)
 }
 
 // limitToProjects gives r the projects of the client's certificate, if that names any.

@@ -110,7 +110,7 @@ func TestCertificateOfARemovedProjectOpensNoLaterOne(t *testing.T) {
 		createShop := func(id string) {
 			c.Must(root.CreateProject(ctx, "shop", client.ProjectRequest{ID: id, Patterns: []string{"shop-*"}}))
 		}
-		removeShop := func() { c.Must(root.RemoveProject(ctx, "shop", client.RemoveProjectRequest{KeepVolumes: true})) }
+		removeShop := func() { c.Must(root.DeleteProject(ctx, "shop", client.RemoveProjectRequest{KeepVolumes: true})) }
 
 		old := issue() // before its projects exist
 		c.Must(root.CreateProject(ctx, "blog", client.ProjectRequest{Patterns: []string{"blog-*"}}))

@@ -80,7 +80,7 @@ func (m *backend) openSnapshot(ctx context.Context, r *door.Request) (*snapshotD
 		back.Close()
 		return nil, door.Opened{}, fmt.Errorf("%w: %s now means another state of the volume than when the client connected", nbd.ErrNotPermitted, r.Export.At)
 	}
-	return d, door.Opened{Info: m.snapshotInfo(v, &back.Bookmark), At: back.Name}, nil
+	return d, door.Opened{Info: m.snapshotInfo(v, &back.Snapshot), At: back.Name}, nil
 }
 
 // describeSnapshot returns the same information as openSnapshot without opening the export.
@@ -92,9 +92,9 @@ func (m *backend) describeSnapshot(ctx context.Context, at string, v *volume.Vol
 	return m.snapshotInfo(v, &b), nil
 }
 
-func (m *backend) snapshotInfo(v *volume.Volume, b *client.Bookmark) nbd.Info {
+func (m *backend) snapshotInfo(v *volume.Volume, b *client.Snapshot) nbd.Info {
 	what := "snapshot"
-	if !client.ValidBookmark(b.Name) {
+	if !client.ValidSnapshot(b.Name) {
 		what = "number"
 	}
 	return nbd.Info{

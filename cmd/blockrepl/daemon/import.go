@@ -58,7 +58,7 @@ func (e *exports) serveImport(w http.ResponseWriter, r *http.Request) {
 		admin.Fail(w, fmt.Errorf("write to volume %s: %w", q.Get("volume"), err), "")
 		return
 	}
-	reply(w, client.ImportReport{WrittenBytes: written})
+	reply(w, client.ImportReport{WrittenBytes: written, Receipt: client.ImportReceipt(q.Get(client.UUIDParameter))})
 }
 
 // partlyDone is the error of a request that has changed something.

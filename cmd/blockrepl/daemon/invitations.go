@@ -188,7 +188,7 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	if limit, limited := cert.LimitOf(chain[0]); limited {
 		return r.checkDoorInvite(id, limit)
 	}
-	return r.server.Membership().CheckJoin(id, q.Addr, q.Force)
+	return r.server.Membership().CheckJoin(id, q.Addr, q.NoMajority)
 }
 
 // invitedCertificates returns the CA's certificate in an invitation, and the new server's chain.
@@ -252,13 +252,13 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		id, err := record.ParseServerID(i.Server)
 		replaces := r.server.Trust().Knows(id)
 		if err == nil {
-			err = r.server.Membership().CheckJoin(id, i.Addr, i.Force)
+			err = r.server.Membership().CheckJoin(id, i.Addr, i.NoMajority)
 		}
 		if err == nil { // repeated from invite, because the certificate may have been revoked since
 			err = withCertificate(req.Context(), i, r.server.Trust().Invite)
 		}
 		if err == nil {
-			err = r.server.Membership().Join(req.Context(), id, i.Addr, i.Force)
+			err = r.server.Membership().Join(req.Context(), id, i.Addr, i.NoMajority)
 		}
 		if err == nil && replaces {
 			err = withCertificate(req.Context(), i, r.server.Trust().Replace)
@@ -300,7 +300,7 @@ func (r *reloader) checkInviter(ctx context.Context, v *invitation) error {
 	if err != nil {
 		return fault.Because(client.CauseDamaged, fmt.Errorf("read who has invited server %s: %w", v.Server, err))
 	}
-	err = r.server.Trust().Confirm(ctx, inviter, v.Force)
+	err = r.server.Trust().Confirm(ctx, inviter, v.NoMajority)
 	if e, refused := errors.AsType[*trust.RefusedError](err); refused {
 		return fault.Because(client.CauseState, fmt.Errorf("the token for server %s is void, because it comes from %s %s, whose certificate is revoked", v.Server, e.Role, e.Name))
 	}

@@ -189,5 +189,10 @@ func (e *exports) Resume(ctx context.Context, c *nbd.Client, state []byte) (nbd.
 	if err != nil {
 		return nil, err
 	}
-	return e.door.Resume(ctx, &s, c)
+	t := e.resumedTenant(c, &s.Request)
+	disk, err := e.door.Resume(ctx, &s, c, e.originOf(c, s.Request, t))
+	if err != nil && t != nil {
+		e.tenants.drop(t, c, false)
+	}
+	return disk, err
 }

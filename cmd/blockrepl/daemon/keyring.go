@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -196,7 +197,7 @@ func (r *keyring) watch(runner *jobs.Runner, emit func(client.StateChange)) {
 		now := time.Now()
 		before := emittedAt
 		emittedAt = map[string]time.Time{}
-		for _, n := range client.CertificateNotes([]client.ServerStatus{{Server: r.id, Certificates: list}}) {
+		for _, n := range wording.CertificateNotes([]client.ServerStatus{{Server: r.id, Certificates: list}}) {
 			emittedAt[n.Reason] = before[n.Reason]
 			if now.Sub(emittedAt[n.Reason]) >= expiryRemindEvery {
 				emittedAt[n.Reason] = now
@@ -215,7 +216,7 @@ func (r *keyring) watch(runner *jobs.Runner, emit func(client.StateChange)) {
 	r.watcher.Load().Wake()
 }
 
-func expiryEvent(n *client.CertificateNote) client.StateChange {
+func expiryEvent(n *wording.CertificateNote) client.StateChange {
 	e := client.StateChange{Kind: client.EventCertificateEnding, Warn: true, Text: n.Reason + "; " + n.Next, Args: map[string]string{"reason": n.Reason, "next": n.Next}}
 	if n.State == client.CertificateEnded {
 		e.Kind = client.EventCertificateEnded

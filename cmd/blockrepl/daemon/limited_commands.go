@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 )
 
@@ -36,7 +37,7 @@ func (d *process) passOn(w http.ResponseWriter, r *http.Request, request *admin.
 	conf, err := d.operatorTLS()
 	if err != nil && !request.Route.AtDoor { // the door can still answer the other routes by itself
 		admin.Refuse(w, fmt.Sprintf("door %s gives no commands, because it cannot use the certificate that its key `certificates` names: %v", d.cfg.ID, err),
-			"put the files of `blockrepl cert create --for-operator NAME --project PROJECT` there, and let the door's user read them")
+			"put the files of `"+finding.Run("cert create", "--for-operator", "NAME", "--project", "PROJECT").Text+"` there, and let the door's user read them")
 		return true
 	}
 	if conf == nil {

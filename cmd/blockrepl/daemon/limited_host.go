@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/limited"
@@ -104,7 +105,9 @@ func (h limitedHost) Projects() []directory.Project {
 	return h.d.server.Directory().Metadata().Projects()
 }
 
-func (h limitedHost) TeamOf(name string) string { return h.d.server.Projects().LimitedTeam(name) }
+func (h limitedHost) TeamOf(name string) string {
+	return h.d.server.Directory().Metadata().TeamOf(name)
+}
 
 func (h limitedHost) MoveDoor(id record.ServerID, addr client.Addr) bool {
 	return h.d.server.Trust().MoveDoor(id, string(addr))
@@ -174,7 +177,7 @@ func (r *reloader) checkDoorInvite(id record.ServerID, limit cert.Limit) error {
 			if few, lacking := errors.AsType[*directory.NoMajorityError](r.server.Directory().CheckMajority()); lacking {
 				return fmt.Errorf("server %s cannot know whether there is a project %.80q: %s; %s", r.server.ID(), name, few.Reason(), few.Next())
 			}
-			return fmt.Errorf("there is no project %.80q; see `blockrepl project list`", name)
+			return fmt.Errorf("there is no project %.80q; see `%v`", name, finding.Run("project list"))
 		}
 	}
 	return r.server.Trust().CheckDoor(id)
@@ -186,7 +189,7 @@ func (r *reloader) joinLimited(ctx context.Context, q *client.InviteRequest, out
 	id, err := record.ParseServerID(q.Server)
 	if err == nil {
 		err = withCertificate(ctx, q, func(ctx context.Context, c *x509.Certificate) error {
-			return r.server.Trust().JoinDoor(ctx, id, c, cert.DoorAddr(c), q.Force)
+			return r.server.Trust().JoinDoor(ctx, id, c, cert.DoorAddr(c), q.NoMajority)
 		})
 	}
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"sync"
@@ -28,6 +29,8 @@ type listener struct {
 type listeners struct {
 	mu   sync.Mutex
 	list []listener
+	// nbdHosts holds the IP addresses of this host that the key nbd names. It is filled only if systemd passed the sockets.
+	nbdHosts []netip.Addr
 
 	kept []*os.File // the client sockets and state that the previous process left with systemd, for resumeClients
 }
@@ -47,7 +50,7 @@ func openListeners(ctx context.Context, cfg *config.Config) (*listeners, error) 
 		l.close()
 		return nil, err
 	}
-	l.list = append(l.list, more...)
+	l.replace(ctx, cfg, more)
 	return l, nil
 }
 
@@ -136,9 +139,14 @@ func (l *listeners) open(ctx context.Context, cfg *config.Config) (more []listen
 
 // replace adds more and closes the listeners that cfg no longer names. Established connections are
 // unaffected.
-func (l *listeners) replace(cfg *config.Config, more []listener) {
+func (l *listeners) replace(ctx context.Context, cfg *config.Config, more []listener) {
+	var hosts []netip.Addr
+	if l.passed("nbd") {
+		hosts = resolveHosts(ctx, cfg.NBD)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.nbdHosts = hosts
 	var keep, gone []listener
 	for _, ln := range l.list {
 		if ln.addr == "" || slices.Contains(configured(cfg, ln.service), ln.addr) {

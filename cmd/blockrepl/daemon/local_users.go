@@ -59,10 +59,7 @@ func (u *localUsers) guard(ln listener) net.Listener {
 		return ln.Listener
 	}
 	return loopback.Listen(ln.Listener, rule, func(conn net.Conn, err error) {
-		if left, ok := u.lines.Pass(u.now(), ln.service); ok {
-			u.log.Warn("local user refused", "addr", conn.LocalAddr().String(), "err", err, "unlogged", left)
-		}
-		if u.trail != nil {
+		if u.logRefusal(ln.service, conn, err) && u.trail != nil {
 			id := localIdentity(conn)
 			id.Role = ""
 			u.trail.Record(&audit.Entry{AuditEntry: client.AuditEntry{Actor: audit.ActorOf(id), Command: "connect to " + ln.service,
@@ -75,6 +72,32 @@ func (u *localUsers) guard(ln listener) net.Listener {
 			refuseRequest(conn, e)
 		}
 	})
+}
+
+// admitPeer returns an error if the user behind a connection may not act as a server. Without TLS, that takes the same
+// right as a command.
+func (u *localUsers) admitPeer(ctx context.Context, conn net.Conn) error {
+	rule, ok := u.rules["admin"]
+	if !ok {
+		return nil
+	}
+	err := rule.Check(ctx, conn)
+	if err != nil {
+		u.logRefusal("peers", conn, err)
+	}
+	return err
+}
+
+// logRefusal logs an error of loopback.Rule.Check. It reports false if there was nobody to refuse, as after a probe
+// that has only opened the port and closed it.
+func (u *localUsers) logRefusal(service string, conn net.Conn, err error) bool {
+	if errors.Is(err, loopback.ErrClosed) {
+		return false
+	}
+	if left, ok := u.lines.Pass(u.now(), service); ok {
+		u.log.Warn("local user refused", "addr", conn.LocalAddr().String(), "err", err, "unlogged", left)
+	}
+	return true
 }
 
 type localUserKey struct{} // context key for a func() access.Identity

@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-// guarded returns a port of a restricted server, and a dialler whose sockets belong to another user.
+// guarded returns a port of a server with the default configuration, and a dialler whose sockets belong to another user.
 func guarded(t *testing.T) (*localUsers, net.Listener, *net.Dialer) {
 	t.Helper()
 	const stranger = 3_999_001
@@ -24,7 +24,7 @@ func guarded(t *testing.T) (*localUsers, net.Listener, *net.Dialer) {
 		t.Skip("needs root, for sockets of another user")
 	}
 	cfg := config.Default()
-	cfg.Loopback, cfg.NBDSocket.Owner = config.LoopbackRestricted, ":disk"
+	cfg.NBDSocket.Owner = ":disk"
 	users, err := newLocalUsers(cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Skip(err)
@@ -80,15 +80,7 @@ func TestPortForCommandsAdmitsOnlyTheServersUser(t *testing.T) {
 func TestKeptClientOfARefusedUserIsNotResumed(t *testing.T) {
 	users, ln, stranger := guarded(t)
 	for _, d := range []*net.Dialer{stranger, {}} {
-		theirs, err := d.Dial("tcp", ln.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer theirs.Close()
-		ours, err := ln.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		ours := acceptFrom(t, ln, d)
 		kept, err := ours.(*net.TCPConn).File()
 		if err = errors.Join(err, ours.Close()); err != nil {
 			t.Fatal(err)
@@ -98,4 +90,29 @@ func TestKeptClientOfARefusedUserIsNotResumed(t *testing.T) {
 			t.Errorf("another user: %v, got %v", d == stranger, err)
 		}
 	}
+}
+
+func TestAnotherUserCannotActAsAServer(t *testing.T) {
+	users, ln, stranger := guarded(t)
+	for _, d := range []*net.Dialer{stranger, {}} {
+		if err := users.admitPeer(t.Context(), acceptFrom(t, ln, d)); (err != nil) != (d == stranger) {
+			t.Errorf("another user: %v, got %v", d == stranger, err)
+		}
+	}
+}
+
+// acceptFrom returns the server's end of a connection that d makes to ln.
+func acceptFrom(t *testing.T, ln net.Listener, d *net.Dialer) net.Conn {
+	t.Helper()
+	theirs, err := d.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { theirs.Close() })
+	ours, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ours.Close() })
+	return ours
 }

@@ -10,7 +10,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -39,15 +41,20 @@ var _ door.Backend = (*backend)(nil)
 // find returns the requested volume and the client's access to it. A door's client must satisfy the same rules
 // as a direct one, so that a lax door cannot expose the volumes of strict members.
 func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, error) {
-	want := &r.Export
 	writes, ok := m.admission.mayOpen(r)
+	return m.findWith(r, writes, ok)
+}
+
+// findWith is like find, for a client whose permissions are given. It still holds the client to its projects.
+func (m *backend) findWith(r *door.Request, writes, ok bool) (*volume.Volume, volume.ClientInfo, error) {
+	want := &r.Export
 	if r.Import {
 		writes = true
 		ok = true
 	}
 	info := volume.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
-		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil, Reconnects: want.Reconnects,
-		Resends: r.Resends || want.Reconnects, Continues: !r.Handshake.IsZero(),
+		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil, Reconnects: r.Reconnects(),
+		Resends: r.Resends || want.Reconnects, Stays: r.Stays, Continues: !r.Handshake.IsZero(),
 		Begin: want.Begin, Since: record.Seq(want.Since), Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
 	if !r.Via.IsZero() {
 		info.Addr += " via " + r.Via.String()
@@ -68,6 +75,10 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 		return nil, info, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
 	case info.Resumed && info.ReadOnly != want.ReadOnly:
 		return nil, info, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, errRevoked)
+	}
+	if r.Stays && want.ID == "" && r.Handshake.IsZero() { // only a new connection can have come for another volume
+		info.Inherited = writers.InheritanceOf(r.Identity, m.server.Directory().Metadata().InheritedBars(want.Volume, v.UUID()))
+		info.Inherited.Unknown = info.Inherited.Unknown && !r.Watched
 	}
 	if err := m.guardShare(v, want, &info); err != nil {
 		return nil, info, err
@@ -99,8 +110,8 @@ func (m *backend) guardShare(v *volume.Volume, want *client.ExportName, info *vo
 		return nil
 	}
 	if want.Takeover || want.Begin || want.Token != 0 || info.Resumed {
-		return fmt.Errorf("%w: volume %s has a share, so only its gateway may write to it; use share %[2]s, or attach read-only, or first type `blockrepl share stop %[2]s` or `blockrepl share remove %[2]s`",
-			nbd.ErrNotPermitted, v.Name())
+		return fmt.Errorf("%w: volume %s has a share, so only its gateway may write to it; use share %s, or attach read-only, or first type `%v` or `%v`",
+			nbd.ErrNotPermitted, v.Name(), v.Name(), finding.Run("share stop", v.Name()), finding.Run("share remove", v.Name()))
 	}
 	info.ReadOnly = true
 	return nil
@@ -109,7 +120,12 @@ func (m *backend) guardShare(v *volume.Volume, want *client.ExportName, info *vo
 // Query implements door.Backend. It does not wait until this server is current, so a lagging server may report
 // the size from before a resize.
 func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (a door.Answer, err error) {
-	v, info, err := m.find(r)
+	writes, ok := m.admission.mayOpen(r)
+	if q == door.AskDepart || q == door.AskRelease { // a client that has lost its permission must still be able to leave
+		writes = true
+		ok = m.admission.inProjects(r, r.Export.Volume)
+	}
+	v, info, err := m.findWith(r, writes, ok)
 	switch {
 	case err != nil:
 	case q == door.AskAddresses:
@@ -118,16 +134,23 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 		a.Contexts = dirtyBitmaps(ctx, v)
 	case q == door.AskHurry:
 		v.Throttle().Hurry(r.Route)
-	case (q == door.AskArrive || q == door.AskDepart) && info.ReadOnly:
+	case (q == door.AskArrive || q == door.AskDepart || q == door.AskRelease) && info.ReadOnly:
 		err = fmt.Errorf("%w: %w", nbd.ErrNotPermitted, errRevoked)
 	case q == door.AskArrive:
 		err = v.Arrive(ctx, info, r.Handshake)
 	case q == door.AskDepart:
 		err = v.Depart(ctx, info, r.Handshake)
+	case q == door.AskRelease && r.Departure != nil:
+		err = v.Release(ctx, info, *r.Departure)
+	case q == door.AskForget:
+		v.Forget(info)
 	case q != door.AskInfo:
 		err = fmt.Errorf("unknown question %q", q)
 	case r.Export.At != "":
 		a.Info, err = m.describeSnapshot(ctx, r.Export.At, v)
+	case r.Process && !info.ReadOnly:
+		a.Tokens, err = v.Tokens(ctx, info)
+		err = clientError(err)
 	default:
 		var readOnly bool
 		readOnly, _, err = v.Offers(ctx, info)

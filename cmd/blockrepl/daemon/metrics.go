@@ -3,55 +3,59 @@ package daemon
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
-	"sync"
+	"os"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/loopback"
 )
 
-// Comes from: the metrics address, which asks for no certificate and shows every project. Does: admits only this host
-// and those in metrics_from. Goes to: the API.
+// Comes from: the metrics address, which asks for no certificate and shows every project. Does: admits only root, the
+// server's user and the hosts in metrics_from. Goes to: the API.
 
-// guardMetrics wraps the handler of the metrics address. Every host may use the health check, which shows no names.
-func guardMetrics(active func() *config.Config, next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		from, _ := netip.ParseAddrPort(r.RemoteAddr) // the zero value is in no network
-		if r.URL.Path == "/healthz" || isOwnHost(r, from.Addr()) || active().ShowsMetricsTo(from.Addr()) {
-			next.ServeHTTP(w, r)
+type connKey struct{} // context key for a request's net.Conn
+
+// newMetricsServer returns the HTTP server for the metrics address. Every host may use the health check, which shows no
+// names.
+func newMetricsServer(active func() *config.Config, api http.Handler) *http.Server {
+	s := admin.NewMetricsServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn := r.Context().Value(connKey{}).(net.Conn)
+		if r.URL.Path == "/healthz" || mayReadMetrics(active(), conn) {
+			api.ServeHTTP(w, r)
 			return
 		}
-		admin.Refuse(w, fmt.Sprintf("host %s may not read the metrics address", from.Addr()), "add the host to metrics_from in the server's configuration, and reload the server")
-	})
+		admin.Refuse(w, fmt.Sprintf("host %s may not read the metrics address", hostOf(conn.RemoteAddr())),
+			"add the host to metrics_from in the server's configuration, and reload the server")
+	}))
+	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
+		return context.WithValue(ctx, connKey{}, conn)
+	}
+	return s
 }
 
-func isOwnHost(r *http.Request, from netip.Addr) bool {
-	switch local := r.Context().Value(http.LocalAddrContextKey).(type) {
-	case *net.UnixAddr:
+// mayReadMetrics decides on a connection to the metrics address. In metrics_from, 127.0.0.1 stands for this host at any
+// of its addresses.
+func mayReadMetrics(c *config.Config, conn net.Conn) bool {
+	from := hostOf(conn.RemoteAddr())
+	switch ownHost := from.IsLoopback() || from == hostOf(conn.LocalAddr()); {
+	case conn.LocalAddr().Network() == "unix", c.ShowsMetricsTo(from):
 		return true
-	case *net.TCPAddr:
-		return from.IsLoopback() || from == local.AddrPort().Addr().Unmap()
+	case !ownHost:
+		return false
+	case c.Loopback == config.LoopbackOpen, c.ShowsMetricsTo(netip.AddrFrom4([4]byte{127, 0, 0, 1})):
+		return true
 	}
-	return false
+	uid, _, err := loopback.User(conn)
+	return err == nil && (uid == 0 || uid == os.Geteuid())
 }
 
-// warnOfOpenMetrics logs one warning as soon as the cluster has a project whose names every host can read.
-func warnOfOpenMetrics(s *server.Server, active func() *config.Config, log *slog.Logger) {
-	job := s.Host().Jobs.Add(jobs.Kind{Name: "check the metrics address", Routine: true}, func(context.Context) error {
-		log.Warn("the metrics address shows every project to any host; name the monitoring hosts in metrics_from", "addr", active().Metrics)
-		return nil
-	})
-	warn := sync.OnceFunc(job.Wake) // a watcher must not wait for the log
-	check := func() {
-		if c := active(); c.Metrics != "" && c.MetricsFrom == nil && !c.Metrics.Local() && len(s.Directory().Metadata().Projects()) > 0 {
-			warn()
-		}
+// hostOf returns the IP address of a TCP address, or the zero value for a unix socket.
+func hostOf(addr net.Addr) netip.Addr {
+	if tcp, ok := addr.(*net.TCPAddr); ok {
+		return tcp.AddrPort().Addr().Unmap().WithZone("")
 	}
-	s.Directory().Watch(check)
-	check()
+	return netip.Addr{}
 }

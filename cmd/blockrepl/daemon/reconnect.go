@@ -10,8 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 )
 
-// Comes from: resize, once the volume has grown. Does: closes the connections that asked for that with the export
-// option "reconnects". Goes to: the client, which learns the new size in its next handshake.
+// Comes from: resize, once the volume has grown. Does: closes the connections of clients that reconnect by
+// themselves. Goes to: the client, which learns the new size in its next handshake.
+//
+// NBD can neither announce a size nor show whether a client reconnects. So the export name or the operator must say that.
 
 // reconnectBodyMax bounds the request, in bytes.
 const reconnectBodyMax = 1 << 10
@@ -33,7 +35,8 @@ func (a *admission) reconnect(q client.ReconnectRequest) (r client.ReconnectRepo
 		if q.SizeBytes != 0 && s.sizeBytes >= q.SizeBytes {
 			continue
 		}
-		if s.Via.IsZero() && s.Export.Reconnects && s.Export.Volume == q.Volume && s.Export.At == "" && !s.Export.Backup {
+		reconnects := s.Export.Reconnects || q.QEMU && s.Stays
+		if s.Via.IsZero() && reconnects && s.Export.Volume == q.Volume && s.Export.At == "" && !s.Export.Backup {
 			s.client.Abort(errResized)
 			r.Connections++
 		}

@@ -44,3 +44,18 @@ func TestReconnectSparesAClientThatHasTheSize(t *testing.T) {
 		}
 	}
 }
+
+// The server cannot see whether a QEMU has reconnect-delay.
+func TestReconnectClosesAQEMUOnlyIfAskedTo(t *testing.T) {
+	a, c := newAdmission(nil), new(reconnectingClient)
+	r := &door.Request{Export: client.ExportName{Volume: "vol0", Token: 5}, Resends: true, Stays: true, Process: true}
+	a.sessions[&session{Request: r, client: c, writes: true, sizeBytes: 1 << 20}] = true
+	if a.reconnect(client.ReconnectRequest{Volume: "vol0", SizeBytes: 2 << 20}); c.closed {
+		t.Error("the connection is closed")
+	}
+	device := new(reconnectingClient)
+	a.sessions[&session{Request: &door.Request{Export: client.ExportName{Volume: "vol0"}}, client: device, writes: true, sizeBytes: 1 << 20}] = true
+	if a.reconnect(client.ReconnectRequest{Volume: "vol0", SizeBytes: 2 << 20, QEMU: true}); !c.closed || device.closed {
+		t.Errorf("QEMU is closed: %t, and nbd-client: %t; want only QEMU", c.closed, device.closed)
+	}
+}

@@ -243,7 +243,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		changed = append(changed, "certificates")
 		now.Certificates = next.Certificates
 	}
-	if !reflect.DeepEqual(next.MetricsFrom, now.MetricsFrom) { // an empty list differs from none
+	if !slices.Equal(next.MetricsFrom, now.MetricsFrom) {
 		changed = append(changed, "metrics_from")
 		now.MetricsFrom = next.MetricsFrom
 	}

@@ -75,7 +75,7 @@ func (r *reloader) move(ctx context.Context, now, next *config.Config) (changed 
 	for _, ln := range more {
 		r.serve(ln)
 	}
-	r.open.replace(&want, more)
+	r.open.replace(ctx, &want, more)
 	for _, service := range services {
 		if !r.open.passed(service) && !slices.Equal(configured(now, service), configured(&want, service)) {
 			changed = append(changed, service)

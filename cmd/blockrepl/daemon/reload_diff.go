@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
@@ -183,7 +184,7 @@ func (l *unapplied) volume(self, data string, was, next config.Volume, has *clie
 	}
 	if size := int64(next.Size); has.SizeBytes == 0 { // a witness holds no data, and does not know the size
 	} else if size > has.SizeBytes {
-		l.command = append(l.command, fmt.Sprintf("%s: blockrepl volume resize %s %s", key("size"), next.Name, next.Size))
+		l.command = append(l.command, fmt.Sprintf("%s: %v", key("size"), finding.Run("volume resize", next.Name, next.Size.String())))
 	} else if size < has.SizeBytes {
 		l.created = append(l.created, fmt.Sprintf("%s (has %s)", key("size"), config.Size(has.SizeBytes))) // a volume never shrinks
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: the peer address, after TLS negotiated the admin protocol and verified the certificate. Does:
@@ -166,7 +167,12 @@ func certified(cluster string, guard *trust.Guard, next http.Handler) http.Handl
 		conn := r.Context().Value(remoteKey{}).(remoteConn)
 		id, denial := identityOf(cluster, conn.holder, guard.ProjectsOf(conn.cert))
 		id.From = r.RemoteAddr
-		if e, refused := errors.AsType[*trust.RefusedError](guard.Admit(r.Context(), conn.cert)); refused {
+		err := guard.Admit(r.Context(), conn.cert)
+		if errors.Is(err, trust.ErrUninformed) {
+			operation.Refuse(w, operation.Unavailable(err))
+			return
+		}
+		if e, refused := errors.AsType[*trust.RefusedError](err); refused {
 			w.Header().Set("Connection", "close")
 			denial = &admin.Denial{Text: e.Error(), Next: e.Next(), Total: true}
 		} else if r.URL.Path != client.RevocationsPath { // an admin who revokes their own certificate must still get the answer

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
@@ -111,9 +112,6 @@ func (n *renewals) forwardStep(path string) func(*http.Request, []byte) (any, er
 		if _, unlinked := errors.AsType[*relay.UnreachableError](err); unlinked || n.limitedDoor(to) != "" {
 			answer, err = n.post(ctx, to, path, body)
 		}
-		if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-			err = &client.CommandError{Text: "the server's version cannot renew a certificate", Next: "upgrade it, then type: blockrepl cert renew " + to.String()}
-		}
 		if err == nil && path == requestPath {
 			err = n.checkApplicant(ctx, answer)
 		}
@@ -196,10 +194,10 @@ func unreached(to record.ServerID, err error) error {
 		return err
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" || errors.Is(err, context.DeadlineExceeded) {
-		return &client.CommandError{Text: "it does not answer", Next: "start the server, then type: blockrepl cert renew " + to.String()}
+		return &client.CommandError{Text: "it does not answer", Next: "start the server, then type: " + finding.Run("cert renew", to.String()).Text}
 	}
 	return &client.CommandError{Text: fmt.Sprintf("the server has no link, and accepts no renewal without one: %v", err),
-		Next: fmt.Sprintf("make the server's certificate with `blockrepl cert create --for-server %s=HOST`, install that on its host, and reload it", to)}
+		Next: fmt.Sprintf("make the server's certificate with `%v`, install that on its host, and reload it", finding.Run("cert create", "--for-server", to.String()+"=HOST"))}
 }
 
 // dial opens a TLS connection for a renewal to the first address at which the server answers with a valid certificate.
@@ -221,7 +219,7 @@ func (n *renewals) dial(ctx context.Context, to record.ServerID) (conn net.Conn,
 		case client.HolderOf(s.PeerCertificates[0]).Name != to.String():
 			err = fmt.Errorf("another server answers at %s", addr)
 		case s.NegotiatedProtocol != client.RenewProtocol:
-			err = errors.New("its version cannot renew a certificate")
+			err = errors.New("it does not offer the renewal of its certificate")
 		default:
 			if err = n.server.Trust().Check(s.PeerCertificates[0]); err == nil {
 				return conn, nil

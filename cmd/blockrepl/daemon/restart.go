@@ -25,7 +25,7 @@ func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
 	slots := fdStoreSize()
 	for _, s := range a.list() {
 		switch {
-		case !s.Via.IsZero() || !onThisHost(s.Addr) || s.Export.Token != 0 && !s.Export.Reconnects:
+		case !s.Via.IsZero() || !onThisHost(s.Addr) || s.Export.Token != 0 && !s.Reconnects():
 		case !s.TLS && slots > 0:
 			slots--
 		case s.Export.Reconnects:
@@ -52,10 +52,10 @@ func CheckRestart(ctx context.Context, admin client.Addr) error {
 	}
 	switch {
 	case err != nil:
-		return fmt.Errorf("check: the running server does not list its clients, and may be an older version: %v", err)
+		return fmt.Errorf("check: the running server does not list its clients: %v", err)
 	case len(names) > 0:
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("check: a restart would disconnect clients that may not reconnect: %s", strings.Join(names, ", ")),
-			Next: "stop or migrate those clients first; QEMU with reconnect-delay survives a restart, and says so with the export option reconnects; give each start of a VM a higher token=N too"}
+			Next: "stop or migrate those clients first; QEMU with reconnect-delay survives a restart, and says so with the export option reconnects"}
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/docker/go-plugins-helpers/volume"
 	"golang.org/x/sys/unix"
 )
@@ -87,7 +88,7 @@ func (p *plugin) createMissing(ctx context.Context, name string, w *createOption
 	v, err := p.find(ctx, name)
 	switch {
 	case err == nil && q.SizeBytes > v.SizeBytes:
-		return fmt.Errorf("the volume exists with %s; to enlarge it: blockrepl volume resize %s %s", units.Exact(v.SizeBytes), v.Name, units.Exact(q.SizeBytes))
+		return fmt.Errorf("the volume exists with %s; to enlarge it: %v", units.Exact(v.SizeBytes), finding.Run("volume resize", v.Name, units.Exact(q.SizeBytes)))
 	case !errors.Is(err, errNoVolume):
 		return err
 	case q.SizeBytes == 0:
@@ -107,21 +108,21 @@ func (p *plugin) createMissing(ctx context.Context, name string, w *createOption
 // create formats a volume under a scratch name that only this host uses, and then renames it, so that no host ever sees
 // a half-made volume. The cluster refuses the final name if another volume has it, even an unreachable one.
 func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest, later option.Values) error {
-	projects, err := p.projects(ctx)
+	list, err := p.Admin.Projects(ctx)
 	if err != nil {
 		return err
 	}
-	scratch := scratchName(p.state.id, name, projects)
+	scratch := scratchName(p.state.id, name, list.Projects)
 	if err := p.discard(ctx, scratch); err != nil { // a crash may have left a volume with the scratch name
 		return err
 	}
 	made, err := p.Admin.Create(ctx, scratch, q)
 	if err != nil {
-		return explainName(err, name, projects)
+		return explainName(err, name, list.Projects)
 	}
 	err = p.format(ctx, scratch, q.SizeBytes)
 	if err == nil && len(later) > 0 {
-		_, err = p.Admin.ByID(made.UUID).Set(ctx, scratch, later.Set())
+		_, err = p.Admin.ByID(made.UUID).Set(ctx, scratch, later.SetOnNew())
 	}
 	if err == nil {
 		// Retry the rename while no volume has the name, because the cluster also refuses a name that another host is
@@ -159,7 +160,7 @@ func (p *plugin) discard(ctx context.Context, scratch string) error {
 	// Try without force first, because an operator may not override a check.
 	err = removeSoon(ctx, admin, scratch)
 	if err != nil {
-		if _, forceErr := admin.Remove(ctx, scratch, client.RemoveRequest{Force: true}); forceErr == nil {
+		if _, forceErr := admin.Remove(ctx, scratch, client.RemoveRequest{Disconnect: true, NoMajority: true, AsPlatform: true}); forceErr == nil {
 			return nil
 		}
 	}

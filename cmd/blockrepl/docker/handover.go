@@ -76,7 +76,7 @@ func (p *plugin) afterRelease(ctx context.Context, t target, try func() error) e
 
 // hasClient reports whether a client of that name is connected to the volume, at any server.
 func (t target) hasClient(ctx context.Context, admin *client.Client, name string) (bool, error) {
-	list, err := admin.ByID(t.uuid).Bookmarks(ctx, t.volume())
+	list, err := admin.ByID(t.uuid).Snapshots(ctx, t.volume())
 	for _, names := range list.Clients {
 		if slices.Contains(names, name) {
 			return true, nil

@@ -222,7 +222,7 @@ func TestRemoveSparesAVolumeThatTookTheNameMeanwhile(t *testing.T) {
 		newTarget(t, other, "data")
 	})
 	o, m := direct, &meddler{before: func(r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "/remove") {
+		if r.Method == http.MethodDelete {
 			replace()
 		}
 	}}

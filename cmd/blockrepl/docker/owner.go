@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
@@ -47,14 +48,14 @@ const (
 
 var (
 	errForeign = errors.New("the volume was not created by the plugin, or its file " + ownerFile + " was changed; copy its data to a new volume")
-	errHeld    = errors.New("another client is writing to the volume; see: blockrepl status")
+	errHeld    = fmt.Errorf("another client is writing to the volume; see: %v", finding.Run("status"))
 )
 
 // ownedError reports that another mount owns the volume.
 type ownedError struct{ name, by string }
 
 func (e *ownedError) Error() string {
-	return fmt.Sprintf("the volume is mounted by %s; stop its containers there, or if that host is dead, type: blockrepl docker release %s", e.by, e.name)
+	return fmt.Sprintf("the volume is mounted by %s; stop its containers there, or if that host is dead, type: %v", e.by, finding.Run("docker release", e.name))
 }
 
 func encodeSector(text string) []byte {
@@ -245,7 +246,7 @@ func (t target) connect(ctx context.Context, export client.ExportName, use func(
 }
 
 func noAnswer(name string, err error) error {
-	return awayError{fmt.Errorf("the volume does not answer; see: blockrepl status %s: %w", Prefix+name, err)}
+	return awayError{fmt.Errorf("the volume does not answer; see: %v: %w", finding.Run("status", Prefix+name), err)}
 }
 
 // transfer sends one read or write, and waits for the reply.

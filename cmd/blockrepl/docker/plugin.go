@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 )
 
@@ -183,7 +184,7 @@ func (p *plugin) withLock(ctx context.Context, name string, change func(*slot) e
 		}
 	}()
 	if clock.Take(ctx, s.lock) != nil {
-		return fmt.Errorf("an earlier request still waits for the volume; see: blockrepl status %s", Prefix+name)
+		return fmt.Errorf("an earlier request still waits for the volume; see: %v", finding.Run("status", Prefix+name))
 	}
 	defer func() { <-s.lock }()
 	return change(s)

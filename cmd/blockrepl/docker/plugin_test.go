@@ -147,9 +147,9 @@ func content(t *testing.T, o Options, volume string) []byte {
 func TestConcurrentCreationsYieldOneIntactVolume(t *testing.T) {
 	o := startServer(t)
 	hosts := []*plugin{newHost(t, o), newHost(t, o), newHost(t, o)}
-	projects, err := hosts[0].projects(t.Context())
+	list, err := o.Admin.Projects(t.Context())
 	must(t, err)
-	_, err = o.Admin.Create(t.Context(), scratchName(hosts[0].state.id, "data", projects), client.CreateRequest{SizeBytes: 1 << 20}) // left by a crash
+	_, err = o.Admin.Create(t.Context(), scratchName(hosts[0].state.id, "data", list.Projects), client.CreateRequest{SizeBytes: 1 << 20}) // left by a crash
 	must(t, err)
 	var wg sync.WaitGroup
 	for _, p := range hosts {

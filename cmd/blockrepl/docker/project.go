@@ -1,7 +1,6 @@
 package docker
 
 import (
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -12,16 +11,6 @@ import (
 )
 
 // On a team's host the plugin has only an operator's rights, so every name that it uses must belong to the team's project.
-
-// projects returns the projects that this host may see. It returns none if the server refuses to list them, as a server
-// of 0.4.0 does.
-func (p *plugin) projects(ctx context.Context) ([]client.Project, error) {
-	list, err := p.Admin.Projects(ctx)
-	if e, answered := errors.AsType[*client.CommandError](err); answered && !e.NoServer {
-		return nil, nil
-	}
-	return list.Projects, err
-}
 
 // projectOf returns the project to which a volume of that name belongs, or nil.
 func projectOf(volume string, projects []client.Project) *client.Project {

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/docker/go-plugins-helpers/volume"
 	"golang.org/x/sync/errgroup"
 )
@@ -71,7 +72,7 @@ func named(list []client.VolumeLine, name, uuid string) (client.VolumeLine, erro
 	}
 	switch {
 	case twice:
-		return client.VolumeLine{}, awayError{fmt.Errorf("two volumes have this name; see: blockrepl status %s", Prefix+name)}
+		return client.VolumeLine{}, awayError{fmt.Errorf("two volumes have this name; see: %v", finding.Run("status", Prefix+name))}
 	case found < 0:
 		return client.VolumeLine{}, errNoVolume
 	}
@@ -141,7 +142,7 @@ func (p *plugin) reach(ctx context.Context, name string) (client.VolumeLine, err
 	case !known && errors.Is(err, errNoVolume):
 		err = p.whyMissing(ctx, nil, name, "")
 	case err == nil && v.State == client.StateUnreachable:
-		err = awayError{fmt.Errorf("no server that answers has it; it was last on %s; see: blockrepl status %s", strings.Join(v.Members, ", "), v.Name)}
+		err = awayError{fmt.Errorf("no server that answers has it; it was last on %s; see: %v", strings.Join(v.Members, ", "), finding.Run("status", v.Name))}
 	case err == nil && v.UUID == "":
 		err = noCopy(name)
 	}
@@ -149,7 +150,7 @@ func (p *plugin) reach(ctx context.Context, name string) (client.VolumeLine, err
 }
 
 func noCopy(name string) error {
-	return awayError{fmt.Errorf("no copy of the volume can be reached; see: blockrepl status %s", Prefix+name)}
+	return awayError{fmt.Errorf("no copy of the volume can be reached; see: %v", finding.Run("status", Prefix+name))}
 }
 
 // whyMissing explains why a volume cannot be found under its name. If it was removed or renamed, whyMissing forgets
@@ -306,7 +307,7 @@ func (p *plugin) remove(ctx context.Context, s *slot, name string) error {
 // has just left.
 func removeSoon(ctx context.Context, admin *client.Client, volume string) error {
 	return retryBriefly(ctx, func() (again bool, err error) {
-		_, err = admin.Remove(ctx, volume, client.RemoveRequest{})
+		_, err = admin.Remove(ctx, volume, client.RemoveRequest{AsPlatform: true})
 		no, ok := errors.AsType[*client.CommandError](err)
 		return ok && no.Code == client.CodeRefused, err
 	})

@@ -36,21 +36,28 @@ func TestRecipeAnsibleSetsUpThreeBareHosts(t *testing.T) {
 		inventory += n.host(h.id) + "\n"
 	}
 	inventory += "[blockrepl_clients]\n" + n.host("c") + " blockrepl_shares=true\n" // which is a server and a gateway, too
-	inventory = write("inventory.ini", inventory+"[all:vars]\nblockrepl_size=16MiB\nansible_python_interpreter=/usr/bin/python3\nansible_ssh_executable="+
+	inventory = write("inventory.ini", inventory+"[all:vars]\nblockrepl_open_nbd=true\nblockrepl_size=16MiB\nansible_python_interpreter=/usr/bin/python3\nansible_ssh_executable="+
 		write("ansible-ssh", "#!/bin/sh\n"+ansibleSSH+"\n")+"\n")
-	play := func(args ...string) string {
-		t.Helper()
+	try := func(args ...string) (string, error) {
 		cmd := exec.CommandContext(t.Context(), "ansible-playbook", append([]string{"-i", inventory, "../../../deploy/ansible/site.yml"}, args...)...)
 		cmd.Env = append(os.Environ(), "PATH="+all+"/tools:"+os.Getenv("PATH"), "HOSTS="+all, "HOME="+all,
 			"ANSIBLE_PIPELINING=1", "ANSIBLE_SSH_TRANSFER_METHOD=piped", "ANSIBLE_NOCOLOR=1", "ANSIBLE_LOCAL_TEMP="+all+"/tmp", "ANSIBLE_REMOTE_TEMP=/run/ansible")
 		out, err := cmd.CombinedOutput()
 		t.Logf("ansible-playbook %v:\n%s", args, out)
+		return string(out), err
+	}
+	play := func(args ...string) string {
+		t.Helper()
+		out, err := try(args...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return string(out)
+		return out
 	}
 
+	if out, err := try("--extra-vars", "blockrepl_open_nbd=false"); err == nil || !strings.Contains(out, "set blockrepl_open_nbd=true") {
+		t.Errorf("with clients and a closed port, the playbook ends with %v", err)
+	}
 	play("--check")
 	for _, h := range hosts {
 		if exists(h.dir + "/etc/blockrepl") {

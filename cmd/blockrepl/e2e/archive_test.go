@@ -88,21 +88,21 @@ func TestVolumeComesBackFromS3(t *testing.T) {
 	store.kill()
 	tool(t, "qemu-io", "-f", "raw", "-c", "write -P 7 1M 64k", "-c", "discard 19M 4M", m.uri("client=tools"))
 	archived("the archive is away", func(a *client.ArchiveStatus) bool { return a.Failure != "" })
-	if out := m.command("archive", "wait", volumeName, "--timeout", "2s"); out.code != 4 {
+	if out := m.command("backup", "wait", volumeName, "--timeout", "2s"); out.code != 4 {
 		t.Errorf("wait for an archive that is away: %v", out)
 	}
 	store.start()
-	if out := c.others(m)[0].command("archive", "wait", volumeName, "--timeout", "2m"); out.code != 0 {
+	if out := c.others(m)[0].command("backup", "wait", volumeName, "--timeout", "2m"); out.code != 0 {
 		t.Errorf("wait for the archive: %v", out)
 	}
 	archived("the archive has everything", whole)
 	c.await(time.Minute, "the archive has a base", func() (bool, string) {
-		out := m.command("archive", "verify", volumeName, "--data", "--json")
+		out := m.command("backup", "verify", volumeName, "--read-data", "--json")
 		var r client.ArchiveCheck
 		return out.code == 0 && json.Unmarshal([]byte(out.stdout), &r) == nil && r.Bases > 0 && len(r.Damage) == 0, out.String()
 	})
 	var r client.FromArchiveReport
-	out := m.command("restore", "again", "--volume", volumeName, "--server", c.others(m)[0].id, "--json")
+	out := m.command("backup", "restore", "again", "--source", volumeName, "--server", c.others(m)[0].id, "--json")
 	if err := json.Unmarshal([]byte(out.stdout), &r); out.code != 0 || err != nil || !r.Done || r.State != client.StateHealthy || len(r.Servers) != 3 {
 		t.Fatalf("restore: %v %+v: %v", err, r, out)
 	}

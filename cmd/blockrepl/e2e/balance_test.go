@@ -39,14 +39,14 @@ func TestMastersAreSpreadWhileClientsWrite(t *testing.T) {
 			return len(leads) == len(c.servers), last
 		})
 	}
-	wantExit(t, c.servers[1].command("balance"), 0) // a second return within minutes is waited for longer
+	wantExit(t, c.servers[1].command("server", "balance"), 0) // a second return within minutes is waited for longer
 	spread()
 	old := c.leads("vol1")
 	old.kill()
 	l.awaitWrites(c, 100, soon)
 	old.start()
 	spread()
-	wantExit(t, c.servers[1].command("balance"), 0, "nothing to move", "a 1, b 1, c 1")
+	wantExit(t, c.servers[1].command("server", "balance"), 0, "nothing to move", "a 1, b 1, c 1")
 	l.awaitWrites(c, 50, soon)
 	c.ended(l)
 }

@@ -32,7 +32,7 @@ func startBrowser(c *cluster) *browser {
 	t := c.t
 	args := []string{"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update",
 		"--disable-sync", "--disable-dev-shm-usage", "--disable-extensions", "--disable-features=BackForwardCache,RenderDocument,AutofillServerCommunication",
-		"--hide-scrollbars", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--no-startup-window", "--remote-debugging-pipe", "--user-data-dir=" + t.TempDir()}
+		"--disable-popup-blocking", "--hide-scrollbars", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--no-startup-window", "--remote-debugging-pipe", "--user-data-dir=" + t.TempDir()}
 	if os.Geteuid() == 0 { // it refuses to run in its sandbox then
 		args = append(args, "--no-sandbox")
 	}

@@ -142,7 +142,7 @@ func (x *chaos) replace() {
 		c.promote(m)
 	}
 	x.done[what]++
-	forget := []string{"forget", volumeName, s.id, "--timeout", "3s"}
+	forget := []string{"volume", "member", "exclude", volumeName, s.id, "--timeout", "3s"}
 	c.await(time.Minute, m.id+" forgets what "+s.id+" had", func() (bool, string) {
 		o := m.command(forget...)
 		if o.code == 0 {
@@ -151,7 +151,7 @@ func (x *chaos) replace() {
 		if !early && o.code == 3 && strings.Contains(o.stderr, "add --no-majority") {
 			// Of two servers none but it could note that it is out, and it will not be
 			// promoted: it has nothing. Once it is back, blank, no force is needed.
-			forget = append(forget, "--force")
+			forget = append(forget, "--no-majority")
 			return false, o.String()
 		}
 		// Nothing to forget: the promotion left it out, or it is filled already.

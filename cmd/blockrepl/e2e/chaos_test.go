@@ -256,9 +256,9 @@ func (x *chaos) cut(to, from *server) {
 // operate runs a random command without flags, which must be either refused or safe.
 func (x *chaos) operate() {
 	s := x.c.servers[x.rng.IntN(len(x.c.servers))]
-	args, what := []string{"promote", volumeName}, "promote"
+	args, what := []string{"volume", "promote", volumeName}, "promote"
 	if x.rng.IntN(3) == 0 {
-		args, what = []string{"forget", volumeName, x.other(s).id}, "forget"
+		args, what = []string{"volume", "member", "exclude", volumeName, x.other(s).id}, "forget"
 	}
 	o := s.command(append(args, "--timeout", "3s")...)
 	switch o.code {

@@ -392,7 +392,7 @@ func (c *cluster) promoteVolume(s *server, volume string) []string {
 	var o outcome
 	// The survivors may still be finding out that the master is gone.
 	c.await(soon, "promote "+s.id, func() (bool, string) {
-		o = s.command(append([]string{"promote", volume}, flags...)...)
+		o = s.command(append([]string{"volume", "promote", volume}, flags...)...)
 		if o.code == 3 && len(flags) == 0 && strings.Contains(o.stderr, "--old-master-dead") {
 			flags = []string{"--old-master-dead"}
 		}

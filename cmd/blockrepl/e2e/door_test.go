@@ -20,9 +20,9 @@ import (
 func makePKI(t *testing.T) string {
 	t.Helper()
 	pki := filepath.Join(t.TempDir(), "pki")
-	args := []string{"cert", "--dir", pki, "--cluster", "e2e", "--client", "db1", "--client", "reader"}
+	args := []string{"cert", "create", "--dir", pki, "--cluster", "e2e", "--for-client", "db1", "--for-client", "reader"}
 	for _, id := range "abcde" {
-		args = append(args, "--server", string(id)+"=127.0.0.1")
+		args = append(args, "--for-server", string(id)+"=127.0.0.1")
 	}
 	wantExit(t, cli(t, args...), 0)
 	return pki
@@ -94,10 +94,7 @@ func doorFaults(n int) []upset {
 	if os.Getenv("BLOCKREPL_CAMPAIGN") == "1" {
 		n = 50
 	}
-	return slices.Repeat([]upset{
-		{"kill", (*server).kill, (*server).start},
-		{"freeze", func(s *server) { s.signal(syscall.SIGSTOP) }, func(s *server) { s.signal(syscall.SIGCONT) }},
-	}, n/2)
+	return slices.Repeat([]upset{killing("kill"), freezing("freeze")}, n/2)
 }
 
 // plainLoad is one client with two connections that never reconnects.
@@ -199,7 +196,7 @@ func TestDoorOffersTheSameFeaturesAsACopy(t *testing.T) {
 	uri := func(export string) string { return "nbd+unix:///" + export + "?socket=" + client.Addr(d.nbd).Target() }
 	writer := mustDial(t, d, "client=db1&token=5")
 	writer.put(t, 0, "monday")
-	wantExit(t, m.command("bookmark", volumeName, "monday"), 0)
+	wantExit(t, m.command("snapshot", "create", volumeName+"@monday"), 0)
 	writer.put(t, 0, "friday")
 	past := mustDial(t, d, "at=monday")
 	for _, query := range []string{"readonly", "stale=ok", "client=db2", "at=monday"} {
@@ -218,7 +215,7 @@ func TestDoorOffersTheSameFeaturesAsACopy(t *testing.T) {
 			t.Errorf("nbdinfo %s: got\n%swant\n%s", option, got, want)
 		}
 	}
-	wantExit(t, m.command("resize", volumeName, "32MiB"), 0)
+	wantExit(t, m.command("volume", "resize", volumeName, "32MiB"), 0)
 	writer.put(t, 20<<20, "grown")
 	c.awaitVolume(m, soon, "db1 holds it", func(v *client.VolumeStatus) bool { return v.Holder == "db1" })
 
@@ -277,10 +274,10 @@ func TestPlainClientOutlivesItsServersCopy(t *testing.T) {
 	l.awaitWrites(c, 100, soon)
 	c.promote(other)
 	c.awaitHealthy()
-	wantExit(t, other.command("member", "remove", volumeName, own.id), 0)
+	wantExit(t, other.command("volume", "member", "remove", volumeName, own.id), 0)
 	l.awaitWrites(c, 100, soon)
 	reader.expect(t, 8<<20, "\x00")
-	wantExit(t, other.command("member", "add", volumeName, own.id), 0)
+	wantExit(t, other.command("volume", "member", "add", volumeName, own.id), 0)
 	c.awaitVolume(own, soon, "the client is back at its own copy", func(v *client.VolumeStatus) bool {
 		return slices.ContainsFunc(v.Clients, func(c client.ClientStatus) bool { return c.Writes > 0 })
 	})
@@ -298,7 +295,7 @@ func TestDoorFollowsTheIDAndNotTheName(t *testing.T) {
 	conn := mustDial(t, d, "client=vm1")
 	conn.put(t, 0, "old")
 	d.signal(syscall.SIGSTOP)
-	wantExit(t, a.command("volume", "remove", volumeName, "--force", "--yes"), 0)
+	wantExit(t, a.command("volume", "remove", volumeName, "--disconnect", "--no-majority", "--accept-loss", "--yes"), 0)
 	wantExit(t, a.command("volume", "create", volumeName, "16MiB", "--servers", "a"), 0)
 	d.signal(syscall.SIGCONT)
 	if _, err := conn.Send(nbdtest.Request{Cmd: cmdRead, Length: 3}); err != nil {
@@ -312,9 +309,9 @@ func TestDoorDisconnectsAClientAfterARollback(t *testing.T) {
 	t.Parallel()
 	c := startDoors(t, setup{servers: []string{"a"}, doors: []string{"d"}, shared: true})
 	a, conn := c.servers[0], mustDial(t, c.doors[0], "client=vm1")
-	wantExit(t, a.command("bookmark", volumeName, "empty"), 0)
+	wantExit(t, a.command("snapshot", "create", volumeName+"@empty"), 0)
 	conn.put(t, 0, "data")
-	wantExit(t, a.command("rollback", volumeName, "--to", "empty", "--force", "--yes"), 0)
+	wantExit(t, a.command("snapshot", "rollback", volumeName+"@empty", "--ignore-space", "--disconnect", "--yes"), 0)
 	conn.expectClosed(t)
 }
 
@@ -323,9 +320,9 @@ func TestTakeoverAndFenceWorkAfterARollback(t *testing.T) {
 	t.Parallel()
 	c := startDoors(t, setup{servers: []string{"a"}, doors: []string{"d"}})
 	a := c.servers[0]
-	wantExit(t, a.command("bookmark", volumeName, "empty"), 0)
+	wantExit(t, a.command("snapshot", "create", volumeName+"@empty"), 0)
 	mustDial(t, a, "client=old").put(t, 0, "data")
-	wantExit(t, a.command("rollback", volumeName, "--to", "empty", "--force", "--yes"), 0)
+	wantExit(t, a.command("snapshot", "rollback", volumeName+"@empty", "--ignore-space", "--disconnect", "--yes"), 0)
 	mustDial(t, a, "client=vm1&token=1&takeover").put(t, 0, "vm1")
 	mustDial(t, c.doors[0], "client=vm2&takeover").put(t, 0, "vm2")
 	admin := client.New(client.Addr(a.admin))
@@ -348,7 +345,7 @@ func TestDoorStaysOnItsSideOfASplitBrain(t *testing.T) {
 	a.kill()
 	b.start()
 	c.await(soon, "b is promoted", func() (bool, string) {
-		o := b.command("promote", volumeName, "--old-master-dead")
+		o := b.command("volume", "promote", volumeName, "--old-master-dead")
 		return o.code == 0, o.String()
 	})
 	if _, err := conn.Send(nbdtest.Request{Cmd: cmdRead, Length: 4}); err != nil {
@@ -357,7 +354,7 @@ func TestDoorStaysOnItsSideOfASplitBrain(t *testing.T) {
 	c.awaitLogged(d, "lacks writes that the client has seen")
 	a.start()
 	c.awaitVolume(a, soon, "split brain", func(v *client.VolumeStatus) bool { return v.State == client.StateSplitBrain })
-	wantExit(t, a.command("resolve", volumeName, "--keep", "a"), 0)
+	wantExit(t, a.command("volume", "resolve", volumeName, "--winner", "a"), 0)
 	conn.deadline(soon)
 	if rep, err := conn.Recv(); err != nil || string(rep.Data) != "only" {
 		t.Fatalf("got %+v, %v, want the client's last write", rep, err)

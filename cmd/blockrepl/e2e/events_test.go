@@ -50,7 +50,7 @@ func names(list []client.StateChange) (names []string) {
 }
 
 // The new master runs its hook. Every server reports the takeover once, even after all were killed, and
-// --follow misses nothing.
+// --watch misses nothing.
 func TestEventsNameTheSuccessorOfADeadMaster(t *testing.T) {
 	dir := t.TempDir()
 	hook := filepath.Join(dir, "hook")
@@ -67,7 +67,7 @@ func TestEventsNameTheSuccessorOfADeadMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer out.Close()
-	follow := exec.Command(program, "events", "--follow", "--since", "1h", "--json", "--admin", asked.admin)
+	follow := exec.Command(program, "events", "--watch", "--since", "1h", "--json", "--admin", asked.admin)
 	follow.Stdout, follow.Env, follow.SysProcAttr = out, environment(), &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := follow.Start(); err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestEventsNameTheSuccessorOfADeadMaster(t *testing.T) {
 	defer func() {
 		_ = follow.Process.Signal(os.Interrupt)
 		if err := follow.Wait(); err != nil {
-			t.Errorf("events --follow: %v", err)
+			t.Errorf("events --watch: %v", err)
 		}
 	}()
 

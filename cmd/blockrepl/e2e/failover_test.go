@@ -15,7 +15,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -36,8 +35,7 @@ type failover struct {
 func startFailover(t *testing.T) *failover {
 	t.Helper()
 	n := newNetwork(t, "a", "b", "c")
-	return &failover{t: t, n: n, c: startCluster(t, setup{size: "64MiB", onDegraded: "majority", defaults: true, host: n.host, prefix: n.prefix,
-		top: func(*server) string { return "insecure = true\n" }})}
+	return &failover{t: t, n: n, c: startCluster(t, n.holding(setup{size: "64MiB", onDegraded: "majority", defaults: true}))}
 }
 
 // report makes t the test that fails.
@@ -46,18 +44,16 @@ func (f *failover) report(t *testing.T) {
 	f.c.report(t)
 }
 
-// mishap is one way for the server to go that leads the volume and has its client.
-type mishap struct {
-	name        string
-	begin, over func(s *server)
-}
-
-func (f *failover) mishaps() []mishap {
-	return []mishap{
-		{"kill", (*server).kill, (*server).start},
-		{"stop", func(s *server) { s.signal(syscall.SIGSTOP) }, func(s *server) { s.signal(syscall.SIGCONT) }},
-		{"isolate", func(s *server) { f.cut("-A", s) }, func(s *server) { f.cut("-D", s) }},
-		{"move", func(s *server) { f.c.promote(f.c.others(s)[0]) }, func(*server) {}},
+// measureAll runs a subtest for each way to lose the server that leads the volume and has its client.
+func (f *failover) measureAll() {
+	whole := f.t
+	isolating := upset{"isolate", func(s *server) { f.cut("-A", s) }, func(s *server) { f.cut("-D", s) }}
+	for _, u := range []upset{killing("kill"), freezing("stop"), isolating, f.c.deposing("move")} {
+		whole.Run(u.what, func(t *testing.T) {
+			f.report(t)
+			defer f.report(whole)
+			f.measure(u, failoverRounds())
+		})
 	}
 }
 
@@ -79,8 +75,8 @@ func failoverRounds() int {
 	return n
 }
 
-// measure plays a mishap again and again, each time with all servers healthy, as long as there is time.
-func (f *failover) measure(m mishap, rounds int) {
+// measure plays an upset again and again, each time with all servers healthy, as long as there is time.
+func (f *failover) measure(u upset, rounds int) {
 	var took, calm []time.Duration
 	var err string
 	for range rounds {
@@ -91,22 +87,22 @@ func (f *failover) measure(m mishap, rounds int) {
 		f.look(true)
 		f.awaitSteps()
 		calm = append(calm, f.look(true).Longest)
-		m.begin(s)
+		u.begin(s)
 		f.awaitSteps()
 		l := f.look(false)
-		m.over(s)
+		u.over(s)
 		if err = l.Failed; err != "" {
-			f.t.Errorf("%s of %s: %s", m.name, s.id, err)
+			f.t.Errorf("%s of %s: %s", u.what, s.id, err)
 			break
 		}
 		took = append(took, l.Longest)
-		f.t.Logf("%s of %s: %v", m.name, s.id, l.Longest.Round(time.Millisecond))
+		f.t.Logf("%s of %s: %v", u.what, s.id, l.Longest.Round(time.Millisecond))
 	}
 	if len(took) == 0 {
-		f.t.Fatalf("%s: there was no time for a round", m.name)
+		f.t.Fatalf("%s: there was no time for a round", u.what)
 	}
 	load, _ := os.ReadFile("/proc/loadavg")
-	f.t.Logf("%s, %d times: the longest step took %s; just before %s; error: %s; load of the host %s", m.name, len(took), medianAndWorst(took), medianAndWorst(calm),
+	f.t.Logf("%s, %d times: the longest step took %s; just before %s; error: %s; load of the host %s", u.what, len(took), medianAndWorst(took), medianAndWorst(calm),
 		cmp.Or(err, "none"), strings.TrimSpace(string(load)))
 }
 
@@ -167,13 +163,7 @@ func TestFailoverPauses(t *testing.T) {
 		}
 		return s
 	}
-	for _, m := range f.mishaps() {
-		t.Run(m.name, func(sub *testing.T) {
-			f.report(sub)
-			defer f.report(t)
-			f.measure(m, failoverRounds())
-		})
-	}
+	f.measureAll()
 	if s := l.end(); s.Failed != "" {
 		t.Errorf("after %d steps: %s", s.Steps, s.Failed)
 	}

@@ -34,10 +34,10 @@ func TestVolumeHealsAndDrainsWhileAClientWrites(t *testing.T) {
 	rng := newRand(t)
 	l := startLoad(t, newHistory(rng, killBlocks), rng, loadSetup{clients: 1, depth: 2, reads: 2, only: "db", wait: hungWait}, b)
 	l.awaitWrites(c, 50, soon)
-	wantExit(t, b.command("set", volumeName, "heal_after=3s", "tags=ssd", "apart=zone"), 0, "heal_after 3s, tags ssd, apart zone")
+	wantExit(t, b.command("volume", "set", volumeName, "heal_after=3s", "tags=ssd", "apart=zone"), 0, "heal_after 3s, tags ssd, apart zone")
 	c.server("c").kill()
 	awaitOn("a", "b", "d")
-	wantExit(t, b.command("set", volumeName, "heal_after=off"), 0, "heal_after off")
+	wantExit(t, b.command("volume", "set", volumeName, "heal_after=off"), 0, "heal_after off")
 	wantExit(t, b.command("server", "drain", "a", "--dry-run"), 3)
 
 	c.server("c").start()

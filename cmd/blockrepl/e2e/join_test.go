@@ -24,7 +24,7 @@ func (c *cluster) joins(id, pki string, by *server, options ...string) *server {
 	}
 	etc := filepath.Join(c.dir, "etc-"+id)
 	s.conf = filepath.Join(etc, "blockrepl.toml")
-	out := by.command(append([]string{"invite", id, s.peers, "--dir", pki}, options...)...)
+	out := by.command(append([]string{"server", "invite", id, s.peers, "--dir", pki}, options...)...)
 	wantExit(c.t, out, 0, "blockrepl join "+by.peers)
 	_, line, _ := strings.Cut(out.stdout, "blockrepl ")
 	wantExit(c.t, cli(c.t, append(strings.Fields(line), "--dir", etc)...), 0, "server "+id)
@@ -46,7 +46,7 @@ func (c *cluster) joins(id, pki string, by *server, options ...string) *server {
 func TestServerJoinsARunningCluster(t *testing.T) {
 	t.Parallel()
 	pki := filepath.Join(t.TempDir(), "pki")
-	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
+	wantExit(t, cli(t, "cert", "create", "--dir", pki, "--cluster", "e2e", "--for-server", "a=127.0.0.1", "--for-server", "b=127.0.0.1", "--for-server", "c=127.0.0.1"), 0)
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", tables: func(s *server) string {
 		dir := filepath.Join(pki, "server-"+s.id)
 		return peerTLS(dir)
@@ -62,9 +62,9 @@ func TestServerJoinsARunningCluster(t *testing.T) {
 			return o.code == 0 && strings.Contains(o.stdout, "4 servers, 1 volume, healthy"), o.String()
 		})
 	}
-	wantExit(t, away.command("member", "add", volumeName, "d"), 0)
+	wantExit(t, away.command("volume", "member", "add", volumeName, "d"), 0)
 	wantExit(t, away.command("volume", "create", "vol1", "1MiB", "--servers", away.id+",d"), 0)
-	wantExit(t, m.command("retire", "d"), 3, "blockrepl volume member remove")
+	wantExit(t, m.command("server", "retire", "d"), 3, "blockrepl volume member remove")
 	write := func(text string) {
 		t.Helper()
 		cl, err := dial(c.master(), "client=db1")
@@ -126,7 +126,7 @@ func TestJoinWithoutAMajoritySaysHowToGoOn(t *testing.T) {
 	// invite returns the arguments of the line that the new server types.
 	invite := func(id string, options ...string) []string {
 		t.Helper()
-		out := a.command(append([]string{"invite", id, fmt.Sprintf("127.0.0.1:%d", freePort(t)), "--dir", pki}, options...)...)
+		out := a.command(append([]string{"server", "invite", id, fmt.Sprintf("127.0.0.1:%d", freePort(t)), "--dir", pki}, options...)...)
 		wantExit(t, out, 0, "blockrepl join "+a.peers)
 		_, line, _ := strings.Cut(out.stdout, "blockrepl ")
 		return append(strings.Fields(line), "--dir", filepath.Join(c.dir, "etc-"+id))
@@ -151,7 +151,7 @@ func TestJoinWithoutAMajoritySaysHowToGoOn(t *testing.T) {
 func TestRunningServerIsRetiredWhileAnotherIsDown(t *testing.T) {
 	t.Parallel()
 	pki := filepath.Join(t.TempDir(), "pki")
-	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
+	wantExit(t, cli(t, "cert", "create", "--dir", pki, "--cluster", "e2e", "--for-server", "a=127.0.0.1", "--for-server", "b=127.0.0.1", "--for-server", "c=127.0.0.1"), 0)
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", tables: func(s *server) string { return peerTLS(filepath.Join(pki, "server-"+s.id)) }})
 	m, dead := c.master(), c.slave()
 	d := c.joins("d", pki, m)
@@ -160,7 +160,7 @@ func TestRunningServerIsRetiredWhileAnotherIsDown(t *testing.T) {
 		return strings.Contains(string(text), `"state":"invited","term":1,"version":`), string(text)
 	})
 	dead.kill()
-	wantExit(t, m.command("retire", "d"), 0, "out of the cluster")
+	wantExit(t, m.command("server", "retire", "d"), 0, "out of the cluster")
 	c.await(soon, "d says that it is retired", func() (bool, string) {
 		o := d.command("status")
 		return strings.Contains(o.stdout, "which is retired"), o.String()

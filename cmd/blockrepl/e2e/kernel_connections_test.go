@@ -8,7 +8,6 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 )
 
@@ -23,10 +22,8 @@ func TestKernelConnections(t *testing.T) {
 	faults := func(where string) {
 		v := r.m.mount(volumeName, "ext4", "--connections", "4")
 		for i := range 3 {
-			r.scenario(fmt.Sprint(where, "Kill", i), func() { r.upset(upset{"", (*server).kill, (*server).start}) })
-			r.scenario(fmt.Sprint(where, "Freeze", i), func() {
-				r.upset(upset{"", func(s *server) { s.signal(syscall.SIGSTOP) }, func(s *server) { s.signal(syscall.SIGCONT) }})
-			})
+			r.scenario(fmt.Sprint(where, "Kill", i), func() { r.upset(killing("")) })
+			r.scenario(fmt.Sprint(where, "Freeze", i), func() { r.upset(freezing("")) })
 		}
 		r.m.unmount(v)
 		r.m.run("rmdir %s", v.dir)
@@ -44,7 +41,7 @@ func (r *rig) delayOneConnection() {
 	relay := startDelay(r.t, r.n.subnet+"254:0", r.c.master().nbd)
 	servers := r.m.servers
 	r.m.servers = []string{relay.addr}
-	r.m.attach("nbd5", volumeName, "--connections", "4", "--timeout", "1s")
+	r.m.attach("nbd5", volumeName, "--connections", "4", "--request-timeout", "1s")
 	r.m.servers = servers
 	r.m.run(`put() { yes $1 | dd of=/dev/nbd5 bs=512 count=1 iflag=fullblock oflag=direct; }
 		put first && sleep 1 && kill -STOP $(cat /run/nbd5.pid) || exit 1

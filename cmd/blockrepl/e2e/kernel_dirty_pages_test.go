@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
@@ -81,9 +80,6 @@ func (m *machine) awaitSize(device string) string {
 func TestShareServesAClientBesideItsGatewayAndItsServer(t *testing.T) {
 	guesttest.Campaign(t)
 	m := bootWithServer(t)
-	if _, err := m.try("ls /sys/class/bdi/*/strict_limit"); err != nil {
-		t.Skip("before Linux 6.2 the share needs a second gateway")
-	}
 	m.run(`set -e; export BLOCKREPL_ADMIN=127.0.0.1:10811
 		ip link add lan up type bridge; ip link add port up master lan type veth peer name peer; ip link set peer up; ip address add 10.0.0.1/24 dev lan
 		blockrepl share serve --nbd 127.0.0.1:10809 >/run/gateway.log 2>&1 &
@@ -97,8 +93,8 @@ func TestShareServesAClientBesideItsGatewayAndItsServer(t *testing.T) {
 	}
 }
 
-// Debian 12's kernel cannot give a device a limit of its own.
-func TestShareLeavesAnOldKernelWhoseClientStopsNfsd(t *testing.T) {
+// Bug: on Debian 12's kernel, the share had to leave the host of a heavy writer.
+func TestShareStaysBesideItsClientOnAnOldKernel(t *testing.T) {
 	inShareRig(t, "old", setup{}, func(r *shareRig) {
 		r.startGateways(2)
 		writer := r.hosts[0]
@@ -107,11 +103,9 @@ func TestShareLeavesAnOldKernelWhoseClientStopsNfsd(t *testing.T) {
 		r.awaitAble("files")
 		r.must("blockrepl share move files %s", writer.name)
 		writer.flood(dir)
-		r.awaitShare("files", "it has left the writer's host", func(s *client.ShareStatus) bool { return s.Gateway != writer.name })
 		writer.awaitFlood()
-		if log := writer.run("cat /run/gateway.log"); !strings.Contains(log, "stops the share's writes") {
-			t.Errorf("the share has moved for another reason:\n%s", log)
+		if s := r.status("files"); s.Gateway != writer.name {
+			t.Errorf("the share has moved to %s:\n%s", s.Gateway, writer.run("cat /run/gateway.log"))
 		}
-		writer.awaitClean()
 	})
 }

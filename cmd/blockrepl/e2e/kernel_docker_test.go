@@ -27,7 +27,7 @@ func (h *dockerHost) start() {
 		capabilities += ",+" + strings.ToLower(m[1])
 	}
 	h.r.m.run(`rm -f %[1]s.sock; setpriv --no-new-privs --bounding-set -all%[2]s \
-		blockrepl docker serve --socket %[1]s.sock --state %[1]s --admin %[3]s --nbd %[4]s >>/run/nbd8.log 2>&1 &
+		blockrepl docker serve --socket %[1]s.sock --state-dir %[1]s --admin %[3]s --nbd %[4]s >>/run/nbd8.log 2>&1 &
 		echo $! >%[1]s.pid; until [ -S %[1]s.sock ]; do kill -0 $! || exit 1; sleep 0.02; done`, h.dir, capabilities, h.server.admin, h.server.nbd)
 }
 
@@ -106,12 +106,12 @@ func (r *rig) mountDockerVolumes() {
 	one.server.start()
 	two.ask("Mount", "db", refused)
 	two.ask("Remove", "", refused)
-	wantExit(r.t, two.server.command("resize", "docker.data", "128MiB", "--force"), 0)
+	wantExit(r.t, two.server.command("volume", "resize", "docker.data", "128MiB", "--ignore-space", "--no-majority"), 0)
 	one.start()
 	one.write("second")
 	one.await("the file system grows", fmt.Sprintf("[ $(stat -f -c %%b %s) -gt 20000 ]", one.mountPoint()))
 	one.write("third")
-	wantExit(r.t, two.server.command("bookmark", "docker.data", "crash"), 0)
+	wantExit(r.t, two.server.command("snapshot", "create", "docker.data@crash"), 0)
 
 	one.ask("Unmount", "db", done)
 	one.ask("Unmount", "unknown", done)
@@ -127,7 +127,7 @@ func (r *rig) mountDockerVolumes() {
 	one.await("the sweep releases the volume", "[ ! -e "+one.mountPoint()+" ]")
 
 	// The volume is now as if the first host had died. The replay of its journal must not make it the owner again.
-	wantExit(r.t, two.server.command("rollback", "docker.data", "--to", "crash", "--yes", "--force"), 0)
+	wantExit(r.t, two.server.command("snapshot", "rollback", "docker.data@crash", "--yes", "--ignore-space", "--disconnect"), 0)
 	two.ask("Mount", "db", refused)
 	wantExit(r.t, two.server.command("docker", "release", "data", "--nbd", two.server.nbd), 0, "is taken from docker@host1/")
 	two.mount("db")

@@ -10,7 +10,7 @@ import (
 func TestKernelQueueWaitsForALimit(t *testing.T) {
 	inCampaign(t)
 	r := startRig(t, "new", setup{size: "64MiB", onDegraded: "majority"})
-	wantExit(t, r.c.master().command("set", volumeName, "bandwidth=2MiB"), 0)
+	wantExit(t, r.c.master().command("volume", "set", volumeName, "bandwidth=2MiB"), 0)
 	const load = `pids=; for i in $(seq 16); do dd if=/dev/zero of=/dev/%[1]s bs=1M seek=$((2*i)) count=2 oflag=direct 2>/dev/null & pids="$pids $!"; done
 		for pid in $pids; do wait $pid || exit 1; done; cat /run/%[1]s.log`
 

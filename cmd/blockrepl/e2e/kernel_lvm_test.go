@@ -63,7 +63,7 @@ func TestRecipeImagesInAThinPool(t *testing.T) {
 			await says 'member exclude added a' blockrepl status added --server b
 			blockrepl volume member exclude added a; healthy added; await uses added 2`},
 		// Each 4 KiB write takes a chunk of 64 KiB, and the page cache hides that from the pool.
-		{"FullPoolHoldsWrites", `blockrepl volume create big 256MiB --servers a --force
+		{"FullPoolHoldsWrites", `blockrepl volume create big 256MiB --servers a --ignore-space --no-majority
 			(qemu-img bench -f raw -w --pattern 5 -c 3200 -d 32 -s 4k -S 64k 'nbd://127.0.0.1:10001/big%3Fclient=test' && touch /fs/written) >/fs/bench.log 2>&1 &
 			await says 'in thin pool vg-0/thin' blockrepl status big
 			test ! -e /fs/written
@@ -117,7 +117,7 @@ func TestRecipeThinPoolsAsDisks(t *testing.T) {
 			says 'a/one.*drain' blockrepl disk list`},
 		{"EmptyPoolIsReplaced", `lvm lvremove --yes vg1/thin; pool vg1
 			await says 'a/one  *ok' blockrepl disk list`},
-		{"FullPoolHoldsOnlyItsOwnWrites", `blockrepl volume create big 256MiB --servers a --force; on big vg1
+		{"FullPoolHoldsOnlyItsOwnWrites", `blockrepl volume create big 256MiB --servers a --ignore-space --no-majority; on big vg1
 			(qemu-img bench -f raw -w --pattern 5 -c 3200 -d 32 -s 4k -S 64k 'nbd://127.0.0.1:10001/big%3Fclient=test' && touch /fs/written) >/fs/bench.log 2>&1 &
 			await says 'vg1/thin' blockrepl status big
 			io db -c 'write -P 3 16M 1M'; test ! -e /fs/written

@@ -22,13 +22,7 @@ func TestKernelClientPauses(t *testing.T) {
 		}
 		return s
 	}
-	for _, u := range f.mishaps() {
-		t.Run(u.name, func(sub *testing.T) {
-			f.report(sub)
-			defer f.report(t)
-			f.measure(u, failoverRounds())
-		})
-	}
+	f.measureAll()
 	m.unmount(v)
 	f.c.finish()
 }

@@ -31,9 +31,9 @@ func TestRecipeLUKSAndLVMOutliveTheMaster(t *testing.T) {
 		mkdir -p /fs/data && mount /dev/vg0/data /fs/data`)
 	r.m.startLoad("/fs/data", "")
 	r.m.awaitSteps()
-	r.scenario("MasterIsKilled", func() { r.upset(upset{"is killed", (*server).kill, (*server).start}) })
+	r.scenario("MasterIsKilled", func() { r.upset(killing("is killed")) })
 	r.scenario("AllGrow", func() {
-		wantExit(r.t, r.c.server("a").command("resize", volumeName, "256MiB"), 0)
+		wantExit(r.t, r.c.server("a").command("volume", "resize", volumeName, "256MiB"), 0)
 		r.m.run(bare + `until [ "$(cat /sys/block/nbd0/size)" = 524288 ]; do sleep 0.1; done
 			printf secret | cryptsetup resize crypt0 -
 			lvm pvresize /dev/mapper/crypt0

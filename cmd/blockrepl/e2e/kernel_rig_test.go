@@ -45,18 +45,18 @@ func startRigServers(t *testing.T, o setup) *rig {
 	}
 	r := &rig{t: t, n: newNetwork(t, all...), disks: map[string]string{}}
 	r.pki = filepath.Join(t.TempDir(), "pki")
-	cert := []string{"cert", "--dir", r.pki, "--cluster", "e2e"}
+	cert := []string{"cert", "create", "--dir", r.pki, "--cluster", "e2e"}
 	for _, id := range all {
 		r.disks[id] = smallDisk(t, rigDiskMiB)
-		cert = append(cert, "--server", id+"="+r.n.host(id))
+		cert = append(cert, "--for-server", id+"="+r.n.host(id))
 	}
 	for _, id := range o.doors { // it runs in the machine
 		r.n.hosts[id] = r.n.subnet + "101"
-		cert = append(cert, "--server", id+"="+r.n.host(id))
+		cert = append(cert, "--for-server", id+"="+r.n.host(id))
 	}
 	wantExit(t, cliOf(t, cmp.Or(o.program, program), cert...), 0)
-	o.defaults, o.host, o.prefix = true, r.n.host, r.n.prefix
-	o.top = func(*server) string { return "insecure = true\n" } // the admin address
+	o = r.n.holding(o)
+	o.defaults = true
 	more := o.tables
 	o.tables = func(s *server) string {
 		tables := peerTLS(filepath.Join(r.pki, "server-"+s.id))

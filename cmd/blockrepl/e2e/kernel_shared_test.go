@@ -50,7 +50,7 @@ func (f clusterFS) outlivesTheMaster(t *testing.T) {
 	one.startLoad("/fs/shared/host1", "")
 	other.startLoad("/fs/shared/host2", "")
 	other.awaitSteps()
-	r.upset(upset{"is killed", (*server).kill, (*server).start})
+	r.upset(killing("is killed"))
 	other.awaitSteps()
 	for _, m := range both {
 		m.unharmed()

@@ -23,15 +23,15 @@ func TestKernelClientStaysOnItsSide(t *testing.T) {
 	r.m.awaitSteps() // without b
 	r.m.run("cd %s && for i in $(seq 50); do echo $i >kept$i; done && sync -f .", v.dir)
 	there := append(r.n.prefix(b.id)[1:], program)
-	tool(t, "ip", append(there, "promote", volumeName, "--old-master-dead", "--admin", b.admin)...)
+	tool(t, "ip", append(there, "volume", "promote", volumeName, "--old-master-dead", "--admin", b.admin)...)
 	r.n.plug(b.id)
 	for _, s := range []*server{a, b} {
 		r.c.awaitVolume(s, soon, "names the split brain", func(v *client.VolumeStatus) bool { return v.State == client.StateSplitBrain })
 	}
-	resolved := a.command("resolve", volumeName, "--keep", a.id)
+	resolved := a.command("volume", "resolve", volumeName, "--winner", a.id)
 	// TCP may still back off towards b. Each refusal has waited for b, and says to repeat the command.
 	for until := time.Now().Add(soon); strings.Contains(resolved.stderr, "type the same command again") && time.Now().Before(until); {
-		resolved = a.command("resolve", volumeName, "--keep", a.id)
+		resolved = a.command("volume", "resolve", volumeName, "--winner", a.id)
 	}
 	wantExit(t, resolved, 0)
 	r.m.awaitSteps()

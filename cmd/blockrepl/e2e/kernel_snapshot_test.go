@@ -5,7 +5,7 @@ package e2e
 func (r *rig) mountSnapshots() {
 	for _, v := range r.m.mounts {
 		r.m.run("echo old >%[1]s/text && sync -f %[1]s/text", v.dir)
-		wantExit(r.t, r.c.servers[0].command("bookmark", v.volume, "then"), 0)
+		wantExit(r.t, r.c.servers[0].command("snapshot", "create", v.volume+"@then"), 0)
 		r.m.run("echo new >%[1]s/text && sync -f %[1]s/text", v.dir)
 
 		options := "rw"

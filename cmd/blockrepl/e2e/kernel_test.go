@@ -20,16 +20,16 @@ func TestKernelClient(t *testing.T) {
 
 	var full string
 	for _, u := range []upset{
-		{"MasterIsKilled", (*server).kill, (*server).start},
-		{"MasterHangs", func(s *server) { s.signal(syscall.SIGSTOP) }, func(s *server) { s.signal(syscall.SIGCONT) }},
+		killing("MasterIsKilled"),
+		freezing("MasterHangs"),
 		{"MasterStops", func(s *server) { s.stop(syscall.SIGTERM) }, (*server).start},
-		{"MasterIsCutOff", func(s *server) { r.n.unplug(s.id) }, func(s *server) { r.n.plug(s.id) }},
-		{"AnotherIsPromoted", func(s *server) { r.c.promote(r.c.others(s)[0]) }, func(*server) {}},
+		r.n.unplugging("MasterIsCutOff"),
+		r.c.deposing("AnotherIsPromoted"),
 		{"MastersDiskIsFull", func(s *server) { full = ballast(r.t, r.disks[s.id], 0) }, func(*server) { empty(r.t, full) }},
 	} {
 		r.scenario(u.what, func() { r.upset(u) })
 	}
-	r.scenario("BookmarksAreMounted", r.mountSnapshots)
+	r.scenario("SnapshotsAreMounted", r.mountSnapshots)
 	r.scenario("VolumesGrow", r.grow)
 	r.scenario("AttachStartsAgain", r.attachAgain)
 	for _, v := range r.m.mounts {
@@ -60,8 +60,8 @@ func (r *rig) grow() {
 		return mib
 	}
 	before := sizes()
-	wantExit(r.t, r.c.servers[0].command("resize", volumeName, "192MiB"), 0)
-	wantExit(r.t, r.c.servers[0].command("resize", "vol1", "400MiB"), 0)
+	wantExit(r.t, r.c.servers[0].command("volume", "resize", volumeName, "192MiB"), 0)
+	wantExit(r.t, r.c.servers[0].command("volume", "resize", "vol1", "400MiB"), 0)
 	r.m.run(`until [ "$(cat /sys/block/nbd0/size /sys/block/nbd1/size | xargs)" = "393216 819200" ]; do sleep 0.1; done
 		resize2fs /dev/nbd0 && xfs_growfs /fs/vol1`)
 	if after := sizes(); after[0] < before[0]+50 || after[1] < before[1]+50 {
@@ -80,7 +80,7 @@ func (r *rig) attachAgain() {
 	for _, v := range r.m.mounts {
 		r.m.attach(v.device, v.volume)
 	}
-	r.upset(upset{"is killed", (*server).kill, (*server).start})
+	r.upset(killing("is killed"))
 }
 
 // movePlainClient attaches with nbd-client, which stays with its server: when that dies the
@@ -97,10 +97,10 @@ func (r *rig) movePlainClient() {
 		for i in $(seq 40); do dd if=/dev/urandom of=f$i bs=4k count=$((i %% 8 + 1)) conv=fsync 2>/dev/null || exit 1; done
 		sync -f . && sha256sum f* >/run/sums`)
 	m.kill()
-	r.m.run("umount -l /fs/plain; nbd-client -d /dev/nbd2; dmesg -c") // whose errors are no news
+	r.m.run("cd / && umount /fs/plain && dmesg -c") // whose errors are no news
 	next := r.c.master()
 	attach(next, "nbd3", 2)
-	r.m.run("mount -t ext4 /dev/nbd3 /fs/plain && cd /fs/plain && sha256sum --quiet -c /run/sums && echo more >more && cd / && umount /fs/plain && e2fsck -fn /dev/nbd3 && nbd-client -d /dev/nbd3")
+	r.m.run("mount -t ext4 /dev/nbd3 /fs/plain && cd /fs/plain && sha256sum --quiet -c /run/sums && echo more >more && cd / && umount /fs/plain && e2fsck -fn /dev/nbd3 && blockrepl detach /dev/nbd3")
 	m.start()
 	r.awaitHealthy()
 }

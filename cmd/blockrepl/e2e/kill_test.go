@@ -43,19 +43,7 @@ func TestNoCompletedWriteIsLostByKillingAnyServer(t *testing.T) {
 			t.FailNow()
 		}
 	}
-	l.stop()
-	c.awaitHealthy()
-	for _, s := range c.servers {
-		if err := h.readAll(s, ""); err != nil {
-			t.Error(err)
-		}
-	}
-	c.finish()
-	for _, s := range c.servers {
-		if err := h.imageHolds(s); err != nil {
-			t.Error(err)
-		}
-	}
+	c.ended(l)
 	t.Logf("%d rounds, %d writes, %d reads, %d opens; kill and restart to the next completed write: %s", rounds, l.writes.Load(),
 		l.reads.Load(), l.opens.Load(), spread(waits))
 }
@@ -84,13 +72,7 @@ func TestAllServersKilledAtOnceLoseNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	l.stop()
-	c.finish()
-	for _, s := range c.servers {
-		if err := h.imageHolds(s); err != nil {
-			t.Error(err)
-		}
-	}
+	c.ended(l)
 }
 
 // spread is least, median and most.

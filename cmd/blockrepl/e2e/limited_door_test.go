@@ -15,13 +15,13 @@ func TestLimitedDoorOpensOnlyItsVolumes(t *testing.T) {
 	}
 	t.Parallel()
 	pki := filepath.Join(t.TempDir(), "pki")
-	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
+	wantExit(t, cli(t, "cert", "create", "--dir", pki, "--cluster", "e2e", "--for-server", "a=127.0.0.1", "--for-server", "b=127.0.0.1", "--for-server", "c=127.0.0.1"), 0)
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", tables: func(s *server) string { return peerTLS(filepath.Join(pki, "server-"+s.id)) }})
 	m := c.master()
 	at := c.others(m)[0]
 	wantExit(t, at.command("volume", "create", "payroll", "1MiB"), 0)
-	wantExit(t, at.command("invite", "e", "127.0.0.1:1", "--dir", pki, "--volumes", ""), 2, "not a pattern")
-	wantExit(t, at.command("invite", m.id, "127.0.0.1:1", "--dir", pki, "--volumes", "vol*"), 3, "choose another id")
+	wantExit(t, at.command("server", "invite", "e", "127.0.0.1:1", "--dir", pki, "--volumes", ""), 2, "not a pattern")
+	wantExit(t, at.command("server", "invite", m.id, "127.0.0.1:1", "--dir", pki, "--volumes", "vol*"), 3, "choose another id")
 	e := c.joins("e", pki, at, "--volumes", "vol*")
 	c.servers, c.doors = c.servers[:3], append(c.doors, e)
 	c.await(soon, "the servers list the door", func() (bool, string) {
@@ -63,7 +63,7 @@ func TestLimitedDoorOpensOnlyItsVolumes(t *testing.T) {
 		return err != nil, "it still reads"
 	})
 
-	wantExit(t, at.command("retire", "e"), 0)
+	wantExit(t, at.command("server", "retire", "e"), 0)
 	c.await(soon, "the retired door loses its volume", func() (bool, string) { return write() != nil, "it still writes" })
 	wantExit(t, e.command("status"), 1, "is revoked")
 }

@@ -137,7 +137,8 @@ func TestReadmeSurvivesTheDeathOfTheMaster(t *testing.T) {
 	dev := h.starts(t, "blockrepl dev") // as `make run`
 	pid := strings.Fields(dev.expect(`^a +\d+ `))[1]
 	dev.expect("^Ctrl-C")
-	text := strings.NewReplacer("bin/blockrepl", "blockrepl", "kill -9 1548", "kill -9 "+pid).Replace(section(t, "README.md", "Try it"))
+	// The servers measure the used space only at intervals.
+	text := strings.NewReplacer("bin/blockrepl", "blockrepl", "kill -9 1548", "kill -9 "+pid, "1 MiB used", "used").Replace(section(t, "README.md", "Try it"))
 	h.converses(t, examples(t, text)[2]) // the example before it needs the kernel's driver
 }
 

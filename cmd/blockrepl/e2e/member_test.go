@@ -41,24 +41,15 @@ func TestTwoCopiesAndAWitnessFailOver(t *testing.T) {
 		t.Error("the witness has an image")
 	}
 	mustDial(t, w, "readonly").close() // as a door
-	c.continuesWithoutEach(w,
-		upset{"is killed", (*server).kill, (*server).start},
-		upset{"hangs", func(s *server) { s.signal(syscall.SIGSTOP) }, func(s *server) { s.signal(syscall.SIGCONT) }})
+	c.continuesWithoutEach(w, killing("is killed"), freezing("hangs"))
 }
 
 // TestTwoCopiesAndAWitnessSurviveOneIsolation: nor do clients wait for a command when one of
 // the three is cut off from the others and from them.
 func TestTwoCopiesAndAWitnessSurviveOneIsolation(t *testing.T) {
 	n := newNetwork(t, "a", "b", "w")
-	c := startCluster(t, setup{servers: []string{"a", "b"}, witness: "w", size: "16MiB", onDegraded: "majority", peerTimeout: 500 * time.Millisecond,
-		host: n.host, prefix: n.prefix, top: func(*server) string { return "insecure = true\n" }})
-	c.continuesWithoutEach(c.server("w"), upset{"is isolated", func(s *server) { n.unplug(s.id) }, func(s *server) { n.plug(s.id) }})
-}
-
-// upset is a fault of a server and its repair.
-type upset struct {
-	what        string
-	begin, over func(*server)
+	c := startCluster(t, n.holding(setup{servers: []string{"a", "b"}, witness: "w", size: "16MiB", onDegraded: "majority", peerTimeout: 500 * time.Millisecond}))
+	c.continuesWithoutEach(c.server("w"), n.unplugging("is isolated"))
 }
 
 // continuesWithoutEach upsets the witness, the master and both copies in turn, while a client writes
@@ -106,7 +97,7 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 	l := startLoad(t, newHistory(rng, killBlocks), rng, loadSetup{clients: 1, depth: 8, reads: 2, only: "db", wait: 10 * time.Second}, c.servers[1:]...)
 	l.awaitWrites(c, 50, soon)
 
-	wantExit(t, c.master().command("member", "add", volumeName, "d"), 3, "[[server]]")
+	wantExit(t, c.master().command("volume", "member", "add", volumeName, "d"), 3, "[[server]]")
 	c.servers = all
 	for _, s := range c.others(d) {
 		c.rewrite(s) // with d's address
@@ -114,7 +105,7 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 	}
 	d.start()
 	c.await(soon, "add d", func() (bool, string) {
-		o := c.master().command("member", "add", volumeName, "d")
+		o := c.master().command("volume", "member", "add", volumeName, "d")
 		return o.code == 0, o.String()
 	})
 	c.awaitHealthy()
@@ -124,9 +115,9 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 	a, b := c.server("a"), c.server("b")
 	c.promote(b)
 	c.awaitVolume(b, soon, "leads", func(v *client.VolumeStatus) bool { return v.Role == "master" && v.State != client.StateSuspended })
-	wantExit(t, b.command("member", "remove", volumeName, "a", "--dry-run"), 0, "would")
+	wantExit(t, b.command("volume", "member", "remove", volumeName, "a", "--dry-run"), 0, "would")
 	a.kill() // it learns of its removal when it returns
-	wantExit(t, b.command("member", "remove", volumeName, "a"), 0, "is removed")
+	wantExit(t, b.command("volume", "member", "remove", volumeName, "a"), 0, "is removed")
 	l.awaitWrites(c, 50, soon)
 	a.start()
 	// If the directory tells it first, it sets its copy aside at once. If a member does, it keeps the copy for a while.
@@ -135,12 +126,12 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 		v := st.Volume(volumeName)
 		return err == nil && (v == nil || strings.Contains(v.Reason, "no longer one of the volume's servers")), fmt.Sprint(v, err)
 	})
-	if o := a.command("promote", volumeName, "--accept-loss"); o.code == 0 || !regexp.MustCompile("no longer|has no volume").MatchString(o.String()) {
+	if o := a.command("volume", "promote", volumeName, "--accept-loss"); o.code == 0 || !regexp.MustCompile("no longer|has no volume").MatchString(o.String()) {
 		t.Fatalf("the promotion of a former member: %s", o)
 	}
 	mustDial(t, a, "readonly").close() // as a door
 	c.leave(a)
-	wantExit(t, b.command("member", "list", volumeName), 0, "b", "c", "d")
+	wantExit(t, b.command("volume", "member", "list", volumeName), 0, "b", "c", "d")
 	a.kill()
 
 	dead := c.server("c")
@@ -186,12 +177,12 @@ func TestWitnessBecomesACopy(t *testing.T) {
 	w.start()
 	c.awaitVolume(m, soon, "the witness answers", func(v *client.VolumeStatus) bool { return v.Votes.Answer == 3 })
 	// Bugs: the first waited for its time-out, and the witness continued to name a size that was no longer so.
-	wantExit(t, w.command("resize", volumeName, "32MiB"), 0, volumeName+" has 32MiB")
+	wantExit(t, w.command("volume", "resize", volumeName, "32MiB"), 0, volumeName+" has 32MiB")
 	if v, err := w.volume(); err != nil || v.SizeBytes != 0 {
 		t.Errorf("the witness says that the volume has %d bytes, %v", v.SizeBytes, err)
 	}
-	wantExit(t, m.command("member", "add", volumeName, map[string]string{"a": "b", "b": "a"}[m.id], "--witness"), 3, "--yes") // it left one copy
-	wantExit(t, m.command("member", "add", volumeName, "w"), 0, "w is a copy")
+	wantExit(t, m.command("volume", "member", "add", volumeName, map[string]string{"a": "b", "b": "a"}[m.id], "--witness"), 3, "--yes") // it left one copy
+	wantExit(t, m.command("volume", "member", "add", volumeName, "w"), 0, "w is a copy")
 	c.awaitVolume(m, soon, "w is in sync", func(v *client.VolumeStatus) bool { return peerOf(v, "w").InSync })
 	l.awaitWrites(c, 50, soon)
 	w.kill()

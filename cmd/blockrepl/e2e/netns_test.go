@@ -60,6 +60,13 @@ func (n *network) tap() (device, address string) {
 	return device, fmt.Sprintf("%s%d", n.subnet, 100+n.taps)
 }
 
+// holding returns o with each server in its namespace. The admin addresses are then not on loopback, and need insecure.
+func (n *network) holding(o setup) setup {
+	o.host, o.prefix = n.host, n.prefix
+	o.top = func(*server) string { return "insecure = true\n" }
+	return o
+}
+
 func (n *network) prefix(id string) []string { return []string{"ip", "netns", "exec", n.names[id]} }
 
 func (n *network) host(id string) string { return n.hosts[id] }

@@ -165,68 +165,62 @@ func (s *server) cloned() float64 {
 // and takes a snapshot, then writes and trims until the next crash, which mostly falls between a clone and its
 // checkpoint.
 func TestReflinkedWritesOutliveKillsAndPowerCuts(t *testing.T) {
-	kinds, rounds := []string{"xfs"}, 2
+	rounds := 2
 	if os.Getenv("BLOCKREPL_CAMPAIGN") != "" {
-		kinds, rounds = []string{"xfs", "btrfs"}, 12
+		rounds = 12
 	}
-	for _, kind := range kinds {
-		t.Run(kind, func(t *testing.T) {
-			d, rng := newSharingDisk(t, kind), newRand(t)
-			c := newCluster(t, setup{servers: []string{"a", "b"}, size: "8MiB", data: func(id string) string { return filepath.Join(d.dir, id) }})
-			wantExit(t, cli(t, "check", "--config", c.servers[0].conf), 0, "large writes go to the disk once")
-			wantExit(t, cli(t, "check", "--config", c.servers[0].conf, "--write-once=false"), 0, "large writes go to the disk twice")
-			start := func() {
-				for _, s := range c.servers {
-					s.start()
-				}
-				c.awaitHealthy()
-			}
-			start()
-			l := &largeLoad{rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), model: make([]byte, 8<<20)}
-			for round := range rounds {
-				m, name := c.master(), fmt.Sprint("round", round)
-				l.model = append(l.model, make([]byte, 1<<20)...)
-				wantExit(t, m.command("resize", volumeName, fmt.Sprint(len(l.model))), 0, "")
-				wantExit(t, m.command("bookmark", volumeName, name), 0, "")
-				marked := bytes.Clone(l.model)
+	d, rng := newSharingDisk(t, "xfs"), newRand(t)
+	c := newCluster(t, setup{servers: []string{"a", "b"}, size: "8MiB", data: func(id string) string { return filepath.Join(d.dir, id) }})
+	wantExit(t, cli(t, "check", "--config", c.servers[0].conf), 0, "large writes go to the disk once")
+	wantExit(t, cli(t, "check", "--config", c.servers[0].conf, "--write-once=false"), 0, "large writes go to the disk twice")
+	start := func() {
+		for _, s := range c.servers {
+			s.start()
+		}
+		c.awaitHealthy()
+	}
+	start()
+	l := &largeLoad{rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), model: make([]byte, 8<<20)}
+	for round := range rounds {
+		m, name := c.master(), fmt.Sprint("round", round)
+		l.model = append(l.model, make([]byte, 1<<20)...)
+		wantExit(t, m.command("volume", "resize", volumeName, fmt.Sprint(len(l.model))), 0, "")
+		wantExit(t, m.command("snapshot", "create", volumeName+"@"+name), 0, "")
+		marked := bytes.Clone(l.model)
 
-				conn, err := dial(c.servers[round%2], "client=large")
-				if err != nil {
-					t.Fatal(err)
-				}
-				ended, until := make(chan struct{}), l.done.Load()+10+rng.Int64N(70)
-				go func() { defer close(ended); l.run(conn) }()
-				c.await(soon, "both servers clone", func() (bool, string) {
-					a, b := c.servers[0].cloned(), c.servers[1].cloned()
-					return l.done.Load() >= until && a > 0 && b > 0, fmt.Sprintf("%d changes of %d; %.0f and %.0f bytes cloned", l.done.Load(), until, a, b)
-				})
-				cut := round%3 != 1
-				if cut {
-					if err := d.cut(); kind == "btrfs" && err == unix.ENOTTY {
-						t.Log("this kernel cannot shut btrfs down")
-					} else if err != nil {
-						t.Fatal(err)
-					}
-				}
-				for _, s := range c.servers {
-					s.kill()
-				}
-				<-ended
-				conn.close()
-				if cut {
-					d.remount(c)
-				}
-				start()
-				for _, s := range c.servers {
-					l.settle(t, s)
-					if !bytes.Equal(readWhole(t, s, "at="+name, len(marked)), marked) {
-						t.Fatalf("round %d: the snapshot has changed on server %s", round, s.id)
-					}
-				}
-			}
-			c.finish()
+		conn, err := dial(c.servers[round%2], "client=large")
+		if err != nil {
+			t.Fatal(err)
+		}
+		ended, until := make(chan struct{}), l.done.Load()+10+rng.Int64N(70)
+		go func() { defer close(ended); l.run(conn) }()
+		c.await(soon, "both servers clone", func() (bool, string) {
+			a, b := c.servers[0].cloned(), c.servers[1].cloned()
+			return l.done.Load() >= until && a > 0 && b > 0, fmt.Sprintf("%d changes of %d; %.0f and %.0f bytes cloned", l.done.Load(), until, a, b)
 		})
+		cut := round%3 != 1
+		if cut {
+			if err := d.cut(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, s := range c.servers {
+			s.kill()
+		}
+		<-ended
+		conn.close()
+		if cut {
+			d.remount(c)
+		}
+		start()
+		for _, s := range c.servers {
+			l.settle(t, s)
+			if !bytes.Equal(readWhole(t, s, "at="+name, len(marked)), marked) {
+				t.Fatalf("round %d: the snapshot has changed on server %s", round, s.id)
+			}
+		}
 	}
+	c.finish()
 }
 
 func TestJournalMovesToItsOwnDiskAndBack(t *testing.T) {

@@ -14,12 +14,12 @@ import * as api from "./api.ts";
 import { ok } from "@oazapfts/runtime";
 
 api.defaults.baseUrl = process.argv[2];
-const made = await ok(api.postVolumesCreate("generated", { size_bytes: 1 << 20 }));
-await ok(api.postVolumesBookmark("generated", { name: "monday" }, { uuid: made.uuid }));
-const list = await ok(api.getVolumesBookmarks("generated"));
-await ok(api.postVolumesRemove("generated", {}));
-const again = await api.postVolumesResize("generated", { size_bytes: 2 << 20 });
-console.log(list.bookmarks?.map((b) => b.name).join(), again.status === 404 ? again.data.code : again.status);
+const made = await ok(api.putVolumesByName("generated", { size_bytes: 1 << 20 }));
+await ok(api.putVolumesSnapshotsBySnapshot("generated", "monday", {}, { uuid: made.uuid }));
+const list = await ok(api.getVolumesSnapshots("generated"));
+await ok(api.deleteVolumesByName("generated", { acceptLoss: true }));
+const again = await api.patchVolumesByName("generated", { size_bytes: 2 << 20 });
+console.log(list.snapshots?.map((s) => s.name).join(), again.status === 404 ? again.data.code : again.status);
 `
 
 // A generator from npm makes a client of the document that a server serves. The client passes the compiler's checks, and
@@ -46,7 +46,7 @@ func TestGeneratedClientManagesAVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	run("npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "oazapfts@7.5.0", "@oazapfts/runtime@1.2.0", "typescript@5.9.3")
+	run("npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "oazapfts@7.5.0", "@oazapfts/runtime@1.2.0", "typescript@7.1.2")
 	run("node", "--input-type=module", "-e", `import fs from "node:fs"; fs.writeFileSync("openapi.json", await (await fetch(process.argv[1])).text())`, "http://"+s.admin+"/v1/openapi.json")
 	run("node_modules/.bin/oazapfts", "openapi.json", "api.ts")
 	run("node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--target", "es2022", "--module", "nodenext", "--rewriteRelativeImportExtensions", "main.ts")

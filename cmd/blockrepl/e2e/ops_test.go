@@ -28,7 +28,7 @@ func TestVerifyFindsAndRepairsBitRot(t *testing.T) {
 	h := newHistory(rng, killBlocks)
 	l := startLoad(t, h, rng, loadSetup{clients: 1, depth: 8, only: "filler", pause: 2 * time.Millisecond}, m)
 	l.awaitWrites(c, 50, soon)
-	c.awaitExit(s, "verify "+volumeName, 0)
+	c.awaitExit(s, "volume scrub "+volumeName, 0)
 	s.stop(syscall.SIGTERM)
 	f, err := os.OpenFile(s.image(), os.O_RDWR, 0)
 	if err != nil {
@@ -42,8 +42,8 @@ func TestVerifyFindsAndRepairsBitRot(t *testing.T) {
 	}
 	s.start()
 	c.awaitInSync(m, s.id, soon)
-	c.awaitExit(s, "verify "+volumeName, 4, s.id+": 4 KiB were wrong, and are repaired")
-	c.awaitExit(m, "verify --all", 0, s.id+": intact")
+	c.awaitExit(s, "volume scrub "+volumeName, 4, s.id+": 4 KiB were wrong, and are repaired")
+	c.awaitExit(m, "volume scrub --all", 0, s.id+": intact")
 	c.awaitExit(m, "status "+volumeName, 0, "copy on "+s.id+": checked", "1 block repaired")
 	c.ended(l)
 }
@@ -54,8 +54,8 @@ func TestResizeIsOneStepOnAllServers(t *testing.T) {
 	c := startCluster(t, setup{size: "16MiB"})
 	l := alone(t, c)
 	s := c.slave()
-	wantExit(t, s.command("resize", volumeName, "8MiB"), 3, "shrink")
-	c.awaitExit(c.master(), "resize "+volumeName+" 24MiB", 0)
+	wantExit(t, s.command("volume", "resize", volumeName, "8MiB"), 3, "shrink")
+	c.awaitExit(c.master(), "volume resize "+volumeName+" 24MiB", 0)
 	for _, at := range c.servers {
 		c.awaitVolume(at, soon, "24 MiB", func(v *client.VolumeStatus) bool { return v.SizeBytes == 24<<20 })
 		if size := strings.TrimSpace(tool(t, "nbdinfo", "--size", at.uri("readonly"))); size != "25165824" {
@@ -142,12 +142,12 @@ func TestInitKeepsAnImage(t *testing.T) {
 		return v.State != client.StateHealthy && strings.Contains(v.Reason+v.Next, "init")
 	})
 	c.awaitExit(a, "volume init "+volumeName+" --zero --dry-run", 0, "would be created")
-	c.awaitExit(a, "init "+volumeName+" --keep", 0)
+	c.awaitExit(a, "volume init "+volumeName+" --as-is", 0)
 	c.awaitHealthy()
 	for _, s := range c.servers {
 		tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", image, s.uri("readonly"))
 	}
-	wantExit(t, a.command("init", volumeName, "--keep"), 3)
+	wantExit(t, a.command("volume", "init", volumeName, "--as-is"), 3)
 	c.finish()
 }
 

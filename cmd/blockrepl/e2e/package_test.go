@@ -148,7 +148,7 @@ func TestPackageOperationsKeepData(t *testing.T) {
 		t.Errorf("the installation asks systemd for:\n%s", asked)
 	}
 	for _, file := range []string{"usr/bin/blockrepl", "usr/lib/systemd/system/blockrepl.service", "usr/lib/systemd/system/blockrepl-attach@.service",
-		"usr/lib/systemd/system/blockrepl-shares.service", "usr/lib/udev/rules.d/59-blockrepl-shares.rules",
+		"usr/lib/systemd/system/blockrepl-shares.service", "usr/lib/udev/rules.d/59-blockrepl-shares.rules", "usr/lib/systemd/system-preset/50-blockrepl.preset",
 		"usr/lib/systemd/system/blockrepl-docker.service", "usr/share/perl5/PVE/Storage/Custom/BlockreplPlugin.pm"} {
 		if !exists(r.path(file)) {
 			t.Errorf("the package brings no %s", file)

@@ -80,12 +80,12 @@ func TestSwitchoverLosesNothingAndReturnsNoError(t *testing.T) {
 	for i := range short(6, 3) {
 		m := c.master()
 		next := c.others(m)[i%2]
-		c.awaitExit(next, "promote "+volumeName+" --dry-run", 0, "would become master", "nothing is lost")
+		c.awaitExit(next, "volume promote "+volumeName+" --dry-run", 0, "would become master", "nothing is lost")
 		if now := c.master(); now != m {
 			t.Fatalf("a dry run made %s the master", now.id)
 		}
 		began := time.Now()
-		c.awaitExit(next, "promote "+volumeName, 0, next.id+" is master of "+volumeName)
+		c.awaitExit(next, "volume promote "+volumeName, 0, next.id+" is master of "+volumeName)
 		l.awaitWrites(c, 1, soon)
 		gaps = append(gaps, time.Since(began))
 		if now := c.master(); now != next {
@@ -94,7 +94,7 @@ func TestSwitchoverLosesNothingAndReturnsNoError(t *testing.T) {
 		c.awaitHealthy()
 	}
 	m := c.master()
-	c.awaitExit(m, "promote "+volumeName, 0, m.id+" is master of "+volumeName+" already")
+	c.awaitExit(m, "volume promote "+volumeName, 0, m.id+" is master of "+volumeName+" already")
 	t.Logf("promote to the next completed write: %s", spread(gaps))
 	c.ended(l)
 }
@@ -116,11 +116,11 @@ func TestPromotionAfterTheMasterDied(t *testing.T) {
 			// The same warning may also name a third server that is briefly silent.
 			promoted := []string{next.id + " is master of", "warning: " + m.id, " must not be promoted"}
 			if onDegraded == "continue" {
-				c.awaitExit(next, "promote "+volumeName+" --dry-run", 3, "--old-master-dead")
-				wantExit(t, next.command("promote", volumeName), 3, "--old-master-dead")
-				c.awaitExit(next, "promote "+volumeName+" --old-master-dead", 0, promoted...)
+				c.awaitExit(next, "volume promote "+volumeName+" --dry-run", 3, "--old-master-dead")
+				wantExit(t, next.command("volume", "promote", volumeName), 3, "--old-master-dead")
+				c.awaitExit(next, "volume promote "+volumeName+" --old-master-dead", 0, promoted...)
 			} else {
-				c.awaitExit(next, "promote "+volumeName, 0, promoted...)
+				c.awaitExit(next, "volume promote "+volumeName, 0, promoted...)
 			}
 			if onDegraded == "suspend" {
 				// Writes wait for the dead one, which is still in the set unless the
@@ -151,12 +151,12 @@ func TestForgetUnblocksWritesAndBarsTheServer(t *testing.T) {
 		return v.State == client.StateSuspended && strings.Contains(v.Next, "volume member exclude "+volumeName+" "+away.id)
 	})
 	c.awaitExit(m, "status", 4, "suspended", "volume member exclude "+volumeName+" "+away.id)
-	c.awaitExit(m, "forget "+volumeName+" "+away.id, 0, "continues without "+away.id, "warning")
+	c.awaitExit(m, "volume member exclude "+volumeName+" "+away.id, 0, "continues without "+away.id, "warning")
 	l.awaitWrites(c, 100, soon)
 	// The master dies; the witness knows that the forgotten one lacks writes.
 	m.kill()
 	away.start()
-	c.awaitExit(away, "promote "+volumeName, 3, "--accept-loss", witness.id)
+	c.awaitExit(away, "volume promote "+volumeName, 3, "--accept-loss", witness.id)
 	c.promote(witness)
 	l.awaitWrites(c, 50, soon)
 	m.start()
@@ -210,7 +210,7 @@ func TestTailOfTheOldMasterIsSetAside(t *testing.T) {
 	}
 	c.finish()
 	wantExit(t, cli(t, "journal", "list", m.dir), 0, "quarantine "+q.ID)
-	o := cli(t, "journal", "show", m.dir, volumeName, "--quarantine", q.ID, "--data")
+	o := cli(t, "journal", "show", m.dir, volumeName, "--quarantine", q.ID, "--payload")
 	wantExit(t, o, 0, "lostlost")
 	wantExit(t, cli(t, "journal", "show", m.dir, volumeName, "9999", "--quarantine", q.ID), 1, "has no record 9999")
 }
@@ -248,7 +248,7 @@ func TestSplitBrainIsNamedAndResolved(t *testing.T) {
 	next.start()
 	third.start()
 	c.await(soon, "promote "+next.id, func() (bool, string) {
-		o := next.command("promote", volumeName, "--old-master-dead")
+		o := next.command("volume", "promote", volumeName, "--old-master-dead")
 		return o.code == 0, o.String()
 	})
 	put(next, "rght")
@@ -258,11 +258,11 @@ func TestSplitBrainIsNamedAndResolved(t *testing.T) {
 			return v.State == client.StateSplitBrain && strings.Contains(v.Next, "resolve")
 		})
 		wantExit(t, s.command("status"), 5, "split-brain", "resolve "+volumeName)
-		wantExit(t, s.command("promote", volumeName), 5, "resolve "+volumeName)
+		wantExit(t, s.command("volume", "promote", volumeName), 5, "resolve "+volumeName)
 	}
-	wantExit(t, next.command("resolve", volumeName), 2, "--winner")
+	wantExit(t, next.command("volume", "resolve", volumeName), 2, "--winner")
 	wantExit(t, next.command("volume", "resolve", volumeName, "--winner", next.id, "--dry-run"), 0, "would keep the side of "+next.id)
-	wantExit(t, next.command("resolve", volumeName, "--keep", next.id), 0, "keeps the side of "+next.id, "in sync: "+next.id+"\n", "warning: ")
+	wantExit(t, next.command("volume", "resolve", volumeName, "--winner", next.id), 0, "keeps the side of "+next.id, "in sync: "+next.id+"\n", "warning: ")
 	c.awaitHealthy()
 	for _, s := range c.servers {
 		client, err := dial(s, "")
@@ -282,7 +282,7 @@ func TestSplitBrainIsNamedAndResolved(t *testing.T) {
 	}
 	found := false
 	for i := range q {
-		o := cli(t, "journal", "show", m.dir, volumeName, "--quarantine", q[i].ID, "--data")
+		o := cli(t, "journal", "show", m.dir, volumeName, "--quarantine", q[i].ID, "--payload")
 		found = found || strings.Contains(o.stdout, "leftleft")
 	}
 	if !found {
@@ -381,12 +381,12 @@ func TestCommandsExplainTheirErrors(t *testing.T) {
 	m, s := c.master(), c.slave()
 	c.awaitExit(m, "status", 0, "healthy")
 	wantExit(t, m.command("status", "other"), 1, "other")
-	wantExit(t, m.command("promote", "other"), 1, "other")
-	wantExit(t, m.command("promote"), 2, "VOLUME")
-	wantExit(t, m.command("forget", volumeName, "zz"), 3, "zz")
-	wantExit(t, m.command("forget", volumeName, m.id), 3, m.id)
-	wantExit(t, s.command("forget", volumeName, m.id), 3, m.id)
-	wantExit(t, s.command("resolve", volumeName, "--keep", s.id), 3, "no split brain")
+	wantExit(t, m.command("volume", "promote", "other"), 1, "other")
+	wantExit(t, m.command("volume", "promote"), 2, "VOLUME")
+	wantExit(t, m.command("volume", "member", "exclude", volumeName, "zz"), 3, "zz")
+	wantExit(t, m.command("volume", "member", "exclude", volumeName, m.id), 3, m.id)
+	wantExit(t, s.command("volume", "member", "exclude", volumeName, m.id), 3, m.id)
+	wantExit(t, s.command("volume", "resolve", volumeName, "--winner", s.id), 3, "no split brain")
 	wantExit(t, cli(t, "status", "--admin", fmt.Sprintf("127.0.0.1:%d", freePort(t))), 6, "--admin")
 	wantExit(t, cli(t, "journal", "list", m.dir), 1, "--admin")
 	wantExit(t, cli(t, "serve", "--config", m.conf), 1)

@@ -121,12 +121,12 @@ func (n *pveNode) io(disk string, snapshot any, command string) {
 // snapshots returns the names of a disk's snapshots.
 func (n *pveNode) snapshots(disk string) string {
 	n.t.Helper()
-	list, err := adminOf(n.t, n.server).Bookmarks(n.t.Context(), storageID+"."+disk)
+	list, err := adminOf(n.t, n.server).Snapshots(n.t.Context(), storageID+"."+disk)
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	var names []string
-	for _, b := range list.Bookmarks {
+	for _, b := range list.Snapshots {
 		names = append(names, b.Name)
 	}
 	return strings.Join(names, " ")

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -111,6 +110,12 @@ func pveDisks(d, e *pveNode) {
 	if err != nil || len(list.Volumes) != 1 || len(list.Removed) != 1 || !strings.HasPrefix(list.Removed[0].Name, "br.vm-101-disk-0~") {
 		t.Errorf("got %+v, %v, want only the disk to be restorable", list, err)
 	}
+	d.alloc(100, state, 2048)
+	wantExit(t, d.server.command("snapshot", "create", "br."+state+"@mine"), 0)
+	d.call("free_image", storageID, d.scfg, state)
+	if list, err = adminOf(t, d.server).Volumes(t.Context()); err != nil || len(list.Removed) != 2 {
+		t.Errorf("got %+v, %v, want a scratch disk with a person's snapshot to be restorable too", list, err)
+	}
 }
 
 func pveSnapshots(d, e *pveNode) {
@@ -122,7 +127,7 @@ func pveSnapshots(d, e *pveNode) {
 			"scsi2": map[string]string{"file": "other:" + unused}, "ide2": map[string]string{"file": "br:" + unused, "media": "cdrom"}}}})
 	}
 	d.io(log, nil, "write -P 1 0 4k")
-	wantExit(t, d.server.command("bookmark", "br."+system, "pve-one"), 0) // left by a crash
+	wantExit(t, d.server.command("snapshot", "create", "br."+system+"@pve-one"), 0) // left by a crash
 	prepare("one")
 	d.call("volume_snapshot", d.scfg, storageID, system, "one")
 	d.io(log, nil, "write -P 2 0 4k") // after the instant of the first call
@@ -174,13 +179,13 @@ func pveTemplates(d, e *pveNode) {
 		e.io(r[0].(string), nil, "read -P 3 0 4k")
 	}
 	slow("clone_image", e.scfg, storageID, base, 303)
-	wantExit(t, d.server.command("bookmark", "br."+base, "clone-vm-304-disk-0"), 0)
+	wantExit(t, d.server.command("snapshot", "create", "br."+base+"@clone-vm-304-disk-0"), 0)
 	wantExit(t, d.server.command("volume", "create", "br.vm-304-disk-0.partial", "1MiB"), 0)
 	slow("create_base", storageID, e.scfg, "vm-304-disk-0")
 
 	// clone_image leaves this state when it times out.
 	const late = "vm-302-disk-0"
-	wantExit(t, d.server.command("bookmark", "br."+base, "clone-"+late), 0)
+	wantExit(t, d.server.command("snapshot", "create", "br."+base+"@clone-"+late), 0)
 	wantExit(t, d.server.command("volume", "create", "br."+late+".partial", "1MiB"), 0)
 	wantSame(t, "unfinished clone", d.images(302), "br:"+late+"=1048576")
 	d.refuses("still being copied to "+late, "free_image", storageID, d.scfg, base, 1)
@@ -195,17 +200,13 @@ func pveFence(d, e *pveNode) {
 	start := func(n *pveNode) string {
 		return n.call("qemu_blockdev_options", n.scfg, storageID, disk, "10.0", map[string]any{}).(map[string]any)["export"].(string)
 	}
-	writes := func(n *pveNode, export string) bool {
-		path := "nbd:" + n.server.nbd + ":exportname=" + export
-		return exec.CommandContext(n.t.Context(), "qemu-io", "-f", "raw", "-c", "write 0 4k", path).Run() == nil
-	}
-	wantSame(d.t, "a start with a clock that is ahead", writes(d, "br."+disk+"?client=pve-500&token=9000000000000000"), true)
-	old := start(d)
-	wantSame(d.t, "the first start writes", writes(d, old), true)
-	next := start(e)
-	wantSame(d.t, "the source of a migration writes", writes(d, old), true)
-	wantSame(d.t, "the second start writes", writes(e, next), true)
-	wantSame(d.t, "the first start writes again", writes(d, old), false)
+	boot := func(n *pveNode) *qemuClient { return startVM(n.t, n.server, start(n)) }
+	wantSame(d.t, "a start of release 0.6.0 with a clock that is ahead", writesOnce(d.t, d.server, "br."+disk+"?client=pve-500&token=9000000000000000"), true)
+	old := boot(d).writes(1)
+	next := boot(e)
+	old.writes(2)
+	next.writes(3)
+	old.isShutOut(d.server)
 
 	reader, err := (&client.Opener{Client: "pve-500", ReadOnly: true}).Open(d.t.Context(), "br."+disk, client.Addr(d.server.nbd))
 	if err != nil {
@@ -214,10 +215,9 @@ func pveFence(d, e *pveNode) {
 	defer reader.Close()
 	wantExit(d.t, d.server.command("snapshot", "create", "br."+disk+"@one"), 0)
 	wantExit(d.t, d.c.servers[0].command("snapshot", "rollback", "br."+disk+"@one", "--yes", "--disconnect"), 0) // only an admin may disconnect
-	wantSame(d.t, "a barred name writes", writes(e, "br."+disk+"?client=pve-500"), false)
 	e.call("activate_volume", storageID, e.scfg, disk)
 	e.io(disk, nil, "write 0 4k")
-	wantSame(d.t, "the second start writes after the rollback", writes(e, next), false)
+	next.isShutOut(e.server)
 }
 
 // pveRunningVM takes one writing guest through migrations with -drive and -blockdev, a resize, a restart of its

@@ -17,9 +17,10 @@ type qemuClient struct {
 	t     *testing.T
 	in    io.Writer
 	lines *bufio.Scanner
+	cmd   *exec.Cmd
 }
 
-// openQEMU opens the volume as docs/clients.md says; hosts is its /etc/hosts, "" = this host's.
+// openQEMU opens the volume over TCP; hosts is its /etc/hosts, "" = this host's.
 func openQEMU(t *testing.T, host, port, hosts string) *qemuClient {
 	t.Helper()
 	need(t, "qemu-io")
@@ -52,7 +53,7 @@ func startQEMU(t *testing.T, args ...string) *qemuClient {
 		_ = cmd.Wait() // killed when the test ended before its time
 		cancel()
 	})
-	return &qemuClient{t, in, bufio.NewScanner(out)}
+	return &qemuClient{t, in, bufio.NewScanner(out), cmd}
 }
 
 func (q *qemuClient) do(command string) {
@@ -101,7 +102,7 @@ func TestQEMUOutlivesAKilledServer(t *testing.T) {
 func TestQEMUContinuesAtAnotherServer(t *testing.T) {
 	n := newNetwork(t, "a", "b", "c")
 	const port = 10809
-	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", host: n.host, prefix: n.prefix, nbdPort: port, top: func(*server) string { return "insecure = true\n" }})
+	c := startCluster(t, n.holding(setup{size: "16MiB", onDegraded: "majority", nbdPort: port}))
 	hosts := filepath.Join(t.TempDir(), "hosts")
 	text := ""
 	for _, s := range c.servers {

@@ -15,9 +15,9 @@ import (
 func rotate(t *testing.T, c *cluster, pki string) {
 	t.Helper()
 	fresh := filepath.Join(t.TempDir(), "pki")
-	args := []string{"cert", "--dir", fresh, "--cluster", "e2e"}
+	args := []string{"cert", "create", "--dir", fresh, "--cluster", "e2e"}
 	for _, s := range c.servers {
-		args = append(args, "--server", s.id+"=127.0.0.1")
+		args = append(args, "--for-server", s.id+"=127.0.0.1")
 	}
 	wantExit(t, cli(t, args...), 0)
 	for _, s := range c.servers {

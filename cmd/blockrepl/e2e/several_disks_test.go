@@ -75,7 +75,7 @@ func TestDiskThatHangsAndIsPulledUnderLoadFailsAlone(t *testing.T) {
 
 	disks[hit].pull(t)
 	failsAlone("has failed")
-	wantExit(t, b.command("set", volumeName, "heal_after=10s"), 0)
+	wantExit(t, b.command("volume", "set", volumeName, "heal_after=10s"), 0)
 	c.await(2*time.Minute, "the copy is on the other disk", func() (bool, string) { return diskOf(volumeName) == spared, b.command("status").String() })
 	c.awaitHealthyWithin(2 * time.Minute)
 	l.awaitWrites(c, 50, soon)

@@ -29,14 +29,14 @@ func (h *gatewayHost) plainISCSI() string {
 	return target
 }
 
-// plainNFS exports an ext4 file system as the root of the machine's own nfsd.
-func (m *machine) plainNFS() {
+// plainNFS exports an ext4 file system as the root of the machine's own nfsd. options are further ones for rpc.nfsd.
+func (m *machine) plainNFS(options ...string) {
 	m.t.Helper()
 	m.run(`set -e; modprobe -a loop nfsd
 		truncate -s %d /dev/shm/files; mkfs.ext4 -q /dev/shm/files; mkdir /fs/plain; mount -o loop /dev/shm/files /fs/plain
 		mountpoint -q /proc/fs/nfsd || mount -t nfsd nfsd /proc/fs/nfsd; touch /var/lib/nfs/etab /var/lib/nfs/rmtab
 		exportfs -i -o rw,fsid=0,no_root_squash,no_subtree_check 10.0.0.0/24:/fs/plain
-		rpc.mountd -N 3 >/dev/null 2>&1; rpc.nfsd -N 3 --grace-time 10 --lease-time 10 16`, comparedBytes)
+		rpc.mountd -N 3 >/dev/null 2>&1; rpc.nfsd -N 3 --grace-time 10 --lease-time 10 %s 16`, comparedBytes, strings.Join(options, " "))
 }
 
 func TestShareConformsLikeALoopDevice(t *testing.T) {
@@ -124,7 +124,7 @@ func TestShareSpeedOfNFSAndISCSI(t *testing.T) {
 		r.c.promoteVolume(h.server, "vm1")
 		node := fmt.Sprintf("iscsiadm -m node -T %s -p %s", h.plainISCSI(), plainPortal)
 		h.run(`set -e; cd /sys/kernel/config/target/iscsi/*:plain*/tpgt_1; mkdir -p acls/%[1]s/lun_0; ln -s $PWD/lun/lun_0 acls/%[1]s/lun_0/lun`, initiatorName)
-		h.plainNFS()
+		h.plainNFS("--host", "10.0.0.1")
 		r.m.run("set -e; %[1]s -o new; %[1]s --login; mkdir /fs/plain; mount -t nfs -o vers=4.2,hard 10.0.0.1:/ /fs/plain", node)
 		r.m.compareSpeed("iSCSI", disk, r.m.awaitDevice("/dev/sdb"))
 		r.m.compareSpeed("NFS", dir+"/file", "/fs/plain/file")

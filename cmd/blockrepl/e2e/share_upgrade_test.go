@@ -4,8 +4,8 @@ import (
 	"testing"
 )
 
-// TestShareHandoverWithThePreviousRelease passes shares between a gateway of 0.5.0 and a new one. One lock belongs to an
-// idle client, which notices a takeover only when it renews its lease.
+// TestShareHandoverWithThePreviousRelease passes shares between a gateway of that release and a new one. One lock belongs
+// to an idle client, which notices a takeover only when it renews its lease.
 func TestShareHandoverWithThePreviousRelease(t *testing.T) {
 	inShareRig(t, "new", setup{}, func(rig *shareRig) {
 		previous := releasedProgram(t, previousCommit)

@@ -79,7 +79,7 @@ func TestPostgresGoesToTheStandbyAndBack(t *testing.T) {
 	must(west, "backup", "wait", "db", "--timeout", "3m")
 	west.end()
 	north := startCluster(t, setup{name: "north", size: "1MiB", defaults: true})
-	must(north, "backup", "restore", "--all", "db", "--from", store.url, "--key", store.key)
+	must(north, "backup", "restore", "--all", "db", "--archive", store.url, "--key", store.key)
 	if db = openDatabase(t, north, false); db.committed != rows {
 		t.Fatalf("%d rows are restored, want %d", db.committed, rows)
 	}
@@ -90,7 +90,7 @@ func TestPostgresGoesToTheStandbyAndBack(t *testing.T) {
 func awaitStandby(c *cluster) {
 	c.t.Helper()
 	c.await(3*time.Minute, "the standby can be activated", func() (bool, string) {
-		out := c.servers[0].command("backup", "activate", "db", "--dry-run")
+		out := c.servers[0].command("backup", "activate", "db", "--dry-run", "--ignore-archive")
 		return out.code == 0, out.String()
 	})
 }

@@ -30,28 +30,19 @@ func TestSitesAreUpgradedOneAfterTheOther(t *testing.T) {
 	t.Run("the standby site first", func(t *testing.T) {
 		t.Parallel()
 		p := startSitePair(t, previous)
-		p.upgrade(p.standby, "")
+		p.upgrade(p.standby)
 		p.addData("between")
 		p.awaitStandbys()
-		p.upgrade(p.first, "")
+		p.upgrade(p.first)
 		p.finish()
 	})
-	t.Run("the first site first, with old_standbys", func(t *testing.T) {
+	t.Run("the first site first", func(t *testing.T) {
 		t.Parallel()
 		p := startSitePair(t, previous)
-		p.upgrade(p.first, "old_standbys = true\n")
+		p.upgrade(p.first)
 		p.addData("between")
 		p.awaitStandbys()
-		p.upgrade(p.standby, "")
-		p.finish()
-	})
-	t.Run("the first site first, without old_standbys", func(t *testing.T) {
-		t.Parallel()
-		p := startSitePair(t, previous)
-		p.upgrade(p.first, "")
-		p.addData("between")
-		p.awaitStandbys()
-		p.upgrade(p.standby, "")
+		p.upgrade(p.standby)
 		p.finish()
 	})
 }
@@ -123,14 +114,11 @@ func (p *sitePair) must(c *cluster, args ...string) {
 	}
 }
 
-// upgrade restarts one server after the other with the tested program, and adds archiveKeys to its table [archive].
-func (p *sitePair) upgrade(c *cluster, archiveKeys string) {
+// upgrade restarts one server after the other with the tested program.
+func (p *sitePair) upgrade(c *cluster) {
 	p.t.Helper()
 	for _, s := range c.servers {
 		s.stop(syscall.SIGTERM)
-		if err := os.WriteFile(s.conf, []byte(c.toml(s)+archiveKeys), 0o644); err != nil {
-			p.t.Fatal(err)
-		}
 		p.load.awaitWrites(p.first, 20, soon)
 		s.program = ""
 		s.start()
@@ -212,14 +200,13 @@ func (p *sitePair) awaitExports(c *cluster) {
 // finish checks the upgraded sites: the backups that both releases have made, and a switch of sites in each direction.
 func (p *sitePair) finish() {
 	p.t.Helper()
-	p.upgrade(p.first, "old_standbys = false\n")
 	p.addData("after")
 	p.awaitStandbys()
 	p.must(p.first, "backup", "verify", volumeName, "--read-data")
 	for _, snapshot := range []string{"before", "between", "after"} {
 		p.must(p.standby, "backup", "restore", "restored", "--source", volumeName+"@"+snapshot, "--backup", "no")
 		p.awaitContent(p.standby, "restored", p.exports[snapshotExport(snapshot)])
-		p.must(p.standby, "volume", "remove", "restored", "--yes")
+		p.must(p.standby, "volume", "remove", "restored", "--yes", "--accept-loss")
 	}
 
 	p.switchSites(p.first, p.standby)
@@ -240,6 +227,9 @@ func (p *sitePair) switchSites(from, to *cluster) {
 	p.must(from, "backup", "wait", "--all", "--timeout", "80s")
 	to.awaitSlowly(to.setup.name+" can activate its standbys", func() (bool, string) {
 		out := to.ownCommand("backup", "activate", "--all", "--dry-run")
+		if out.code == 0 { // the first copies are complete too
+			out = to.ownCommand("backup", "activate", "--all", "--dry-run", "--ignore-archive")
+		}
 		return out.code == 0, out.String()
 	})
 	p.must(to, "backup", "activate", "--all")

@@ -25,19 +25,19 @@ func TestOneCommandSnapshotsSeveralVolumes(t *testing.T) {
 	c := startCluster(t, setup{onDegraded: "majority"})
 	a := c.servers[0]
 	wantExit(t, a.command("volume", "create", "log", "16MiB", "--servers", "b,c"), 0)
-	out := a.command("bookmark", volumeName, "log", "nightly", "--keep", "7d", "--json")
+	out := a.command("snapshot", "create", volumeName+"@nightly", "log@nightly", "--expire", "7d", "--json")
 	wantExit(t, out, 0)
-	var r client.GroupBookmarkReport
-	if err := json.Unmarshal([]byte(out.stdout), &r); err != nil || len(r.Bookmarks) != 2 {
+	var r client.GroupSnapshotReport
+	if err := json.Unmarshal([]byte(out.stdout), &r); err != nil || len(r.Snapshots) != 2 {
 		t.Fatalf("%v: %v", out, err)
 	}
-	if data, log := r.Bookmarks[0], r.Bookmarks[1]; log.Volume != "log" || log.Bookmark.LeftSeconds == 0 || !log.Bookmark.Time.Equal(data.Bookmark.Time) || r.HeldSeconds <= 0 {
+	if data, log := r.Snapshots[0], r.Snapshots[1]; log.Volume != "log" || log.Snapshot.LeftSeconds == 0 || !log.Snapshot.Time.Equal(data.Snapshot.Time) || r.HeldSeconds <= 0 {
 		t.Errorf("report: %+v", r)
 	}
-	wantExit(t, a.command("bookmark", "log", volumeName, "nightly"), 3)
-	wantExit(t, a.command("bookmark", "log", "log", "weekly"), 2)
-	wantExit(t, a.command("bookmark", "remove", volumeName, "log", "nightly"), 0)
-	wantExit(t, a.command("bookmark", "remove", "log", "nightly"), 1)
+	wantExit(t, a.command("snapshot", "create", "log@nightly", volumeName+"@nightly"), 3)
+	wantExit(t, a.command("snapshot", "create", "log@weekly", "log@weekly"), 2)
+	wantExit(t, a.command("snapshot", "remove", volumeName+"@nightly", "log@nightly"), 0)
+	wantExit(t, a.command("snapshot", "remove", "log@nightly"), 1)
 }
 
 // Third-party clients copy only the changed blocks. A clone survives the loss of its master and gets its name
@@ -56,9 +56,9 @@ func TestBackupsAndClonesOfSnapshots(t *testing.T) {
 		}
 	}
 	tool(t, "nbdcopy", randomFile(t, dir, "in", 64), m.uri("client=tools"))
-	command("bookmark", volumeName, "monday")
+	command("snapshot", "create", volumeName+"@monday")
 	tool(t, "qemu-io", "-f", "raw", "-c", "write -P 7 1M 64k", "-c", "write -P 9 20M 4k", "-c", "discard 40M 8M", m.uri("client=tools"))
-	command("bookmark", volumeName, "tuesday")
+	command("snapshot", "create", volumeName+"@tuesday")
 	monday := filepath.Join(dir, "monday.img")
 	tool(t, "nbdcopy", m.uri("at=monday"), monday)
 	tool(t, "cmp", monday, filepath.Join(dir, "in"))
@@ -69,7 +69,7 @@ func TestBackupsAndClonesOfSnapshots(t *testing.T) {
 	tool(t, "nbdcopy", m.uri("at=tuesday"), filepath.Join(dir, "tuesday.img"))
 	tool(t, "cmp", filepath.Join(dir, "tuesday.img"), filepath.Join(dir, "restored.img"))
 
-	command("set", volumeName, "history=24h")
+	command("volume", "set", volumeName, "history=24h")
 	// Whether its server is killed while it copies or after that: the same command ends it.
 	done := make(chan outcome, 1)
 	go func() { done <- slaves[1].command("volume", "clone", volumeName+"@monday", "test") }()
@@ -90,7 +90,7 @@ func TestBackupsAndClonesOfSnapshots(t *testing.T) {
 		return out.code == 0, out.String()
 	})
 	t.Logf("the first command: %v", first)
-	if out := m.command("bookmark", "list", "test"); !strings.Contains(out.stdout, "history on") {
+	if out := m.command("snapshot", "list", "test"); !strings.Contains(out.stdout, "history on") {
 		t.Errorf("the clone of a volume with history has none: %v", out)
 	}
 	tool(t, "nbdcopy", strings.Replace(m.uri(""), volumeName, "test", 1), filepath.Join(dir, "test.img"))

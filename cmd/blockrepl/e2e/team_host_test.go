@@ -33,7 +33,7 @@ func TestTeamsHostsManageOnlyTheirProject(t *testing.T) {
 	wantExit(t, at.command("project", "create", "bank", "--volumes", "bank.*"), 0)
 	wantExit(t, at.command("volume", "create", foreign, "1MiB"), 0)
 	invite := func(flags ...string) outcome {
-		return at.command(append([]string{"invite", "w", "127.0.0.1:1", "--dir", pki}, flags...)...)
+		return at.command(append([]string{"server", "invite", "w", "127.0.0.1:1", "--dir", pki}, flags...)...)
 	}
 	wantExit(t, invite("--project", ""), 2, "want the name of a project")
 	wantExit(t, invite("--project", "shop", "--volumes", "x"), 2, "either")
@@ -95,7 +95,7 @@ func TestTeamsHostsManageOnlyTheirProject(t *testing.T) {
 		if err != nil || len(list.Removed) == 0 {
 			t.Fatalf("got %+v, %v, want a removed volume", list, err)
 		}
-		wantExit(t, d.command("volume", "remove", "--yes", list.Removed[0].Name), 0) // the next tests count the removed volumes
+		wantExit(t, d.command("volume", "remove", "--yes", "--accept-loss", list.Removed[0].Name), 0) // the next tests count the removed volumes
 		c.await(soon, "the audit trail names the door and who has asked it", func() (bool, string) {
 			o := d.command("audit")
 			return strings.Contains(o.stdout, "operator d") && strings.Contains(o.stdout, fmt.Sprintf("(uid %d): docker create shop_data", os.Getuid())), o.String()
@@ -116,7 +116,7 @@ func TestTeamsHostsManageOnlyTheirProject(t *testing.T) {
 	defer cl.close()
 	wantExit(t, at.command("project", "set", "shop", "--volumes", "br.*"), 0)
 	cl.expectClosed(t) // although the dead server cannot reject the client
-	wantExit(t, at.command("retire", "d"), 0)
+	wantExit(t, at.command("server", "retire", "d"), 0)
 	wantExit(t, d.command("volume", "list"), 3, "is revoked")
 	wantExit(t, e.command("volume", "list"), 0, "br.vm-")
 	wantExit(t, at.command("project", "remove", "shop", "--keep-volumes"), 0)

@@ -147,7 +147,7 @@ func TestThiefAtARealStore(t *testing.T) {
 
 	monday := write(len(content))
 	settings := strings.Fields(inThievesManual(t, `blockrepl (backup archive set .*) lock=\w+`))
-	run(m, append(settings, serversURL, "key="+key, "every=1s", "lock=1m", "--yes")...)
+	run(m, append(settings, serversURL, "key="+key, "every=1s", "lock=1min", "--yes")...)
 	backUp()
 	run(m, "snapshot", "create", volumeName+"@monday")
 	backUp()

@@ -21,8 +21,8 @@ import (
 func startTLSCluster(t *testing.T) (c *cluster, pki string) {
 	t.Helper()
 	pki = filepath.Join(t.TempDir(), "pki")
-	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1",
-		"--client", "db1", "--client", "db2", "--client", "reader"), 0, "client-db1")
+	wantExit(t, cli(t, "cert", "create", "--dir", pki, "--cluster", "e2e", "--for-server", "a=127.0.0.1", "--for-server", "b=127.0.0.1", "--for-server", "c=127.0.0.1",
+		"--for-client", "db1", "--for-client", "db2", "--for-client", "reader"), 0, "client-db1")
 	c = startCluster(t, setup{size: "16MiB", tables: func(s *server) string {
 		dir := filepath.Join(pki, "server-"+s.id)
 		files := fmt.Sprintf("cert = %q\nkey = %q\nca = %q\n", dir+"/server-cert.pem", dir+"/server-key.pem", dir+"/ca-cert.pem")
@@ -117,7 +117,7 @@ func TestTLSForClientsAndPeers(t *testing.T) {
 	// Refused: plain text, no certificate, one of another authority, writing with
 	// one that may only read.
 	other := filepath.Join(t.TempDir(), "pki")
-	wantExit(t, cli(t, "cert", "--dir", other, "--cluster", "e2e", "--client", "db1"), 0)
+	wantExit(t, cli(t, "cert", "create", "--dir", other, "--cluster", "e2e", "--for-client", "db1"), 0)
 	none := t.TempDir()
 	ca, err := os.ReadFile(filepath.Join(db1, "ca-cert.pem"))
 	if err != nil {
@@ -139,7 +139,7 @@ func TestTLSForClientsAndPeers(t *testing.T) {
 	}
 
 	// Mastership moves over the same links.
-	c.awaitExit(s, "promote "+volumeName, 0, "is master of")
+	c.awaitExit(s, "volume promote "+volumeName, 0, "is master of")
 	tool(t, "nbdcopy", s.secure(db1), out)
 	c.finish()
 }
@@ -149,7 +149,7 @@ func TestServerOfAnotherAuthorityIsRejected(t *testing.T) {
 	t.Parallel()
 	pki, other := filepath.Join(t.TempDir(), "pki"), filepath.Join(t.TempDir(), "pki")
 	for _, dir := range []string{pki, other} {
-		wantExit(t, cli(t, "cert", "--dir", dir, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
+		wantExit(t, cli(t, "cert", "create", "--dir", dir, "--cluster", "e2e", "--for-server", "a=127.0.0.1", "--for-server", "b=127.0.0.1", "--for-server", "c=127.0.0.1"), 0)
 	}
 	c := newCluster(t, setup{size: "16MiB", tables: func(s *server) string {
 		dir := filepath.Join(pki, "server-"+s.id)

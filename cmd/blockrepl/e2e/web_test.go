@@ -23,7 +23,7 @@ func TestWebPagesRunTheCluster(t *testing.T) {
 	}})
 	b := startBrowser(c)
 	sa, sb, sc := c.server("a"), c.server("b"), c.server("c")
-	wantExit(t, sa.command("set", volumeName, "history=24h"), 0)
+	wantExit(t, sa.command("volume", "set", volumeName, "history=24h"), 0)
 	pressVolumeButtons(b, sa, sb)
 	pressClusterButtons(b, sa, sc)
 
@@ -90,7 +90,7 @@ func TestWebPagesRunTheCluster(t *testing.T) {
 	sa.start()
 	sc.start()
 	c.await(soon, "promote a", func() (bool, string) {
-		o := sa.command("promote", volumeName, "--old-master-dead")
+		o := sa.command("volume", "promote", volumeName, "--old-master-dead")
 		return o.code == 0, o.String()
 	})
 	put(sa, "rght").close()
@@ -187,7 +187,7 @@ func pressVolumeButtons(b *browser, page, holder *server) {
 // pressClusterButtons leaves b as the master of vol0.
 func pressClusterButtons(b *browser, page, drained *server) {
 	t := b.c.t
-	b.open(page.admin, "?do=bookmark&volume=vol0")
+	b.open(page.admin, "?do=snapshot&volume=vol0")
 	b.preview("name", "monday")
 	b.paste("")
 
@@ -203,8 +203,8 @@ func pressClusterButtons(b *browser, page, drained *server) {
 		t.Errorf("the timeline points at second %s, the form at %s", second, got)
 	}
 	b.enter("at", "2026-01-31T15:04")
-	if got := b.eval(`new FormData($("form")).get("at")`); got != "2026-01-31T06:04:00.000Z" {
-		t.Errorf("15:04 in Tokyo is sent as %s", got)
+	if got := b.eval(`new FormData($("form")).get("zone")`); got != "Asia/Tokyo" {
+		t.Errorf("15:04 in Tokyo is sent with the zone %s", got)
 	}
 
 	b.open(page.admin, "?server="+drained.id)
@@ -212,13 +212,15 @@ func pressClusterButtons(b *browser, page, drained *server) {
 	b.inspect("drain")
 	b.await("#report", `db\s+c\s+a[^]*vol0[^]*blocked`)
 	b.press("#run")
-	b.await("#result", "")
+	b.await("#result", "cannot move")
+	b.await("h1", "blocked")
 	if o := page.command("status", "--json"); !strings.Contains(o.stdout, `"draining"`) {
 		t.Errorf("the drain has not begun: %v", o)
 	}
 	b.paste("") // its dry run would fail, because vol0 has nowhere to go
 	b.press("#continue")
 	b.await("h1", "draining")
+	b.await("#troubles", "drain is blocked")
 	b.open(page.admin, "?jobs")
 	b.inspect("jobs")
 	b.open(page.admin, "?server="+drained.id)

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -15,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 )
 
-// TestShareHandoverDuringAWholeUpgrade follows "From 0.5.0" in docs/servers/upgrade.md with one cluster that has disks,
+// TestShareHandoverDuringAWholeUpgrade follows docs/servers/upgrade.md with one cluster that has disks,
 // projects, snapshots, shares and a standby site. Clients of NBD, NFS and iSCSI verify their writes throughout.
 func TestShareHandoverDuringAWholeUpgrade(t *testing.T) {
 	o := previousSetup(t)
@@ -84,8 +83,6 @@ func previousSetup(t *testing.T) setup {
 // of their own.
 type wholeUpgrade struct {
 	*sitePair
-	pki            string
-	follow         []string // the command
 	shares         []string
 	restartGateway func(*server)
 	// The previous release has reported these.
@@ -93,8 +90,7 @@ type wholeUpgrade struct {
 	definitions []client.Share
 }
 
-// prepareWholeUpgrade adds data, projects and a standby site, all with the previous release. The project shop is created at
-// both sites, and the project office only at the first.
+// prepareWholeUpgrade adds data, projects and a standby site, all with the previous release.
 func prepareWholeUpgrade(r *rig, o setup, shares ...string) *wholeUpgrade {
 	t := r.t
 	o.name = "west"
@@ -104,12 +100,12 @@ func prepareWholeUpgrade(r *rig, o setup, shares ...string) *wholeUpgrade {
 	}
 	u := &wholeUpgrade{
 		sitePair: &sitePair{t: t, rng: newRand(t), first: r.c, standby: startCluster(t, o), exports: map[string][]byte{}},
-		pki:      r.pki, follow: []string{"backup", "follow", archive, "--key", key}, shares: shares, restartGateway: func(*server) {},
+		shares:   shares, restartGateway: func(*server) {},
 	}
 	for _, c := range u.sites() {
 		u.must(c, "backup", "archive", "set", archive, "key="+key, "every=1s", "bases=1m")
-		u.must(c, "project", "create", "shop", "--volumes", "vol*", "--quota", "1GiB")
 	}
+	u.must(u.first, "project", "create", "shop", "--volumes", "vol*", "--quota", "1GiB")
 	// The bandwidth is lifted after the upgrade, and the standby site must follow that change.
 	u.must(u.first, "project", "create", "office", "--volumes", "before,clone,files,vm1", "--quota", "1GiB", "--max-bandwidth", "2MiB")
 	u.projects = map[string]client.ProjectDetail{"shop": u.project(u.first, "shop"), "office": u.project(u.first, "office")}
@@ -120,7 +116,7 @@ func prepareWholeUpgrade(r *rig, o setup, shares ...string) *wholeUpgrade {
 	u.history = newHistory(u.rng, killBlocks)
 	u.startClient(u.first)
 	u.addData("before")
-	u.must(u.standby, u.follow...)
+	u.must(u.standby, "backup", "follow", archive, "--key", key)
 	u.awaitStandbys()
 	return u
 }
@@ -135,35 +131,7 @@ func (u *wholeUpgrade) upgradeSites() {
 			u.install(c, s)
 		}
 	}
-	u.must(u.standby, u.follow...)
-	for _, c := range u.sites() {
-		// The other site stores its projects in the archive only some seconds after its upgrade.
-		c.awaitSlowly(c.setup.name+" has the other id of shop", func() (bool, string) {
-			out := c.ownCommand("project", "join", "shop", "--dry-run")
-			if out.code == 0 {
-				out = c.ownCommand("project", "join", "shop")
-			}
-			return out.code == 0 && len(u.project(c, "shop").JoinedIDs) == 1, out.String()
-		})
-		u.must(c, "backup", "archive", "set", "copy_clones=false")
-	}
-	u.must(u.first, "cert", "register", "--dir", u.pki)
-	for _, c := range u.sites() {
-		c.awaitDiskUpgradeHint(true)
-		wantExit(u.t, c.ownCommand("disk", "upgrade", "--dry-run"), 0, "would move")
-		wantExit(u.t, c.ownCommand("disk", "upgrade"), 0, "the disks are upgraded")
-		c.awaitDiskUpgradeHint(false)
-		u.load.awaitWrites(u.first, 20, soon)
-	}
 	u.takeSnapshot("after")
-}
-
-func (c *cluster) awaitDiskUpgradeHint(want bool) {
-	c.t.Helper()
-	c.awaitSlowly(fmt.Sprintf("the status of %s is good (with a hint at disk upgrade: %t)", c.setup.name, want), func() (bool, string) {
-		out := c.ownCommand("status")
-		return out.code == 0 && strings.Contains(out.stdout, "disk upgrade") == want, out.String()
-	})
 }
 
 // install does what deploy/packages/postinst.sh does, and then waits as the manual says.
@@ -229,7 +197,7 @@ func (u *wholeUpgrade) project(c *cluster, name string) client.ProjectDetail {
 func (u *wholeUpgrade) compareProjects(c *cluster) {
 	for name, want := range u.projects {
 		got := u.project(c, name)
-		if !slices.Contains(append(got.JoinedIDs, got.ID), want.ID) || got.Quota != want.Quota || !slices.Equal(got.Patterns, want.Patterns) {
+		if got.ID != want.ID || got.Quota != want.Quota || !slices.Equal(got.Patterns, want.Patterns) {
 			u.t.Errorf("%s has the project %+v, want %+v", c.setup.name, got, want)
 		}
 	}

@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
+	"github.com/blockrepl/blockrepl/blockrepl/base/container"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 const (
-	// blockBytes is the smallest run of zeroes that is left out.
-	blockBytes = 4 << 10
 	// frontBytes is the length of the start of the disk that is written last, so that an unfinished import has no
 	// partition table.
 	frontBytes = 1 << 20
@@ -80,12 +80,11 @@ func (s *Source) checkEnd(front []byte, read, pipeBytes int64) (size int64, err 
 	}
 	// Compare the length of a stream with the expected size, because the death of a pipe's writer looks like a normal
 	// end, and so does a compressed file that is truncated between two frames.
-	switch claimed, by := claimedBytes(front); {
+	switch claimed, by := container.ClaimedBytes(front); {
 	case s.SizeBytes > 0:
 		return s.SizeBytes, nil
 	case s.Piped() && read < pipeBytes:
 		return 0, fmt.Errorf("%s ended after %d bytes, but --size promised %d", s.Name, read, pipeBytes)
-	case s.Piped() && pipeBytes > 0:
 	case read < claimed:
 		return read, s.incomplete(copyAgain, "%s ended after %d bytes, but its %s needs %d", s.Name, read, by, claimed)
 	}
@@ -100,17 +99,13 @@ func (to *destination) putData(off int64, data []byte) error {
 	if err := to.reserve(off + int64(len(data))); err != nil {
 		return err
 	}
-	for lo := 0; lo < len(data); {
-		hi := lo
-		for hi < len(data) && !record.IsZero(data[hi:min(hi+blockBytes, len(data))]) {
-			hi = min(hi+blockBytes, len(data))
+	for x, zero := range blockrun.Zeroes(data, off) {
+		if zero {
+			continue
 		}
-		if hi > lo {
-			if err := to.put(off+int64(lo), data[lo:hi]); err != nil {
-				return err
-			}
+		if err := to.put(x.Lo, data[x.Lo-off:x.Hi-off]); err != nil {
+			return err
 		}
-		lo = hi + blockBytes
 	}
 	return nil
 }

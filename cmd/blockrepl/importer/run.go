@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/front/volumeops"
 )
 
@@ -42,6 +43,8 @@ type Report struct {
 	Restarted    bool    `json:"restarted,omitempty"` // the import deletes the remains of an earlier, unfinished one
 	// SourceWarnings describe the source, such as sectors that clients of the volume do not expect.
 	SourceWarnings []string `json:"source_warnings,omitempty"`
+
+	receipt string // of the data
 }
 
 // Run imports s, or with Create.DryRun only checks that it could.
@@ -54,6 +57,9 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 	if create.SizeBytes != 0 && create.SizeBytes < s.SizeBytes {
 		return r, term.Usagef("--size %s: %s has %d bytes", units.Exact(create.SizeBytes), s.Name, s.SizeBytes)
 	}
+	if err := s.checkSized(create.SizeBytes); err != nil {
+		return r, err
+	}
 	create.SizeBytes = volumeSize(max(create.SizeBytes, s.SizeBytes))
 	if create.SizeBytes > units.VolumeMax {
 		return r, refused("", "%s has %s, but a volume at most %s", s.Name, units.Bytes(create.SizeBytes), units.Exact(units.VolumeMax))
@@ -64,11 +70,11 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 		return r, err
 	}
 	if err := im.fill(ctx, s, &r); err != nil {
-		return r, incomplete(ctx, err, "the import did not finish", "repeat the command, which starts afresh; or give it up: blockrepl volume remove "+partial)
+		return r, incomplete(ctx, err, "the import did not finish", "repeat the command, which starts afresh; or give it up: "+finding.Run("volume remove", partial).Text)
 	}
 	if err := im.finish(ctx, &r); err != nil {
 		return r, incomplete(ctx, err, "all data is in "+partial+", but it may lack its options and its name",
-			fmt.Sprintf("check them with `blockrepl volume show %s`, then: blockrepl volume rename %[1]s %s", partial, im.Volume))
+			fmt.Sprintf("check them with `%v`, then: %v", finding.Run("volume show", partial), finding.Run("volume rename", partial, im.Volume)))
 	}
 	r.Shortfall = strings.ReplaceAll(r.Shortfall, partial, im.Volume)
 	r.Volume = im.Volume
@@ -96,14 +102,9 @@ func incomplete(ctx context.Context, err error, what, next string) error {
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s: %w", what, &client.CommandError{Text: err.Error(), Code: client.CodeIncomplete}), Next: next}
 }
 
-// begin checks that the server can import, and has it create NAME.partial.
+// begin has the server create NAME.partial.
 func (im *Import) begin(ctx context.Context, q client.CreateRequest) (volumeops.BeginImportReport, error) {
-	soon, cancel := context.WithTimeout(ctx, im.Timeout)
-	defer cancel()
-	if err := im.Admin.CheckImport(soon); err != nil {
-		return volumeops.BeginImportReport{}, err
-	}
-	return within(ctx, 2*im.Timeout, volumeops.BeginImport.Via(im.Admin, volumeops.Importer{Steps: im.Admin}.Begin), im.Volume, q)
+	return within(ctx, 2*im.Timeout, volumeops.BeginImport.Via(im.Admin), im.Volume, q)
 }
 
 // fill copies the source s into NAME.partial, the unfinished volume that r describes.
@@ -141,7 +142,7 @@ func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
 	} else {
 		written, err = partial.ImportReserving(ctx, r.Volume, r.UUID, s.DataBytes(), send)
 	}
-	r.WrittenBytes = written.WrittenBytes
+	r.WrittenBytes, r.receipt = written.WrittenBytes, written.Receipt
 	return cmp.Or(err, ctx.Err()) // Ctrl-C also ends the writer of a pipe, which looks like the end of the disk
 }
 
@@ -154,7 +155,7 @@ func Work(what string, began time.Time, doneBytes, totalBytes int64) client.Work
 // finish sets the remaining options of the filled volume of r, and renames it.
 func (im *Import) finish(ctx context.Context, r *Report) error {
 	partial := im.Admin.ByID(r.UUID)
-	q := volumeops.FinishImportRequest{SetRequest: im.Late, NoMajority: im.Create.NoMajority}
-	_, err := within(ctx, 2*im.Timeout, volumeops.FinishImport.Via(partial, volumeops.Importer{Steps: partial}.Finish), r.Volume, q)
+	q := volumeops.FinishImportRequest{SetRequest: im.Late, Receipt: r.receipt, NoMajority: im.Create.NoMajority}
+	_, err := within(ctx, 2*im.Timeout, volumeops.FinishImport.Via(partial), r.Volume, q)
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/container"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 )
 
@@ -14,7 +15,7 @@ import (
 const Raw = "raw"
 
 // headBytes is how much of a source's start is inspected before the copy begins.
-const headBytes = 64 << 10
+const headBytes = container.ClaimBytes
 
 // From says what to read.
 type From struct {
@@ -39,7 +40,8 @@ type Source struct {
 	extents          []extent    // the ranges that may hold data, ascending; the rest of the disk is zero
 	files            []*hostFile // the files that the disk consists of; they must not change during the copy
 	packed           *countingReader
-	sectorBytes      int // the sector size of a device; 0 if unknown
+	sectorBytes      int  // the sector size of a device; 0 if unknown
+	endless          bool // the source is a pipe, and its content does not tell its size
 	acceptIncomplete bool
 	cleanups         []func()
 }
@@ -85,7 +87,7 @@ func (s *Source) inspectDisk() error {
 		return fmt.Errorf("read %s: %w", s.Name, err)
 	}
 	s.warnOfLargeSectors(head)
-	if claimed, by := claimedBytes(head); claimed > s.SizeBytes {
+	if claimed, by := container.ClaimedBytes(head); claimed > s.SizeBytes {
 		return s.incomplete(copyAgain, "%s is cut short: the disk has %d bytes, but its %s needs %d", s.Name, s.SizeBytes, by, claimed)
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
@@ -78,7 +79,7 @@ func receive(ctx context.Context, from From, pipeBytes int64, meanwhile func()) 
 func checkCopy(t *testing.T, from From, want []byte) {
 	t.Helper()
 	r, err := receive(t.Context(), from, 0, func() {})
-	if err != nil || !bytes.Equal(r.disk, want) || r.written > 5*blockBytes {
+	if err != nil || !bytes.Equal(r.disk, want) || r.written > 5*blockrun.BlockBytes {
 		t.Errorf("%s: got %d bytes, of which %d were written, and %v; want the %d of the disk, thin", from.Name, len(r.disk), r.written, err, len(want))
 	}
 }

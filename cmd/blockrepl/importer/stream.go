@@ -26,7 +26,17 @@ func (s *Source) openPipe(ctx context.Context, from From, in io.Reader) error {
 		}
 	}
 	s.warnOfLargeSectors(head)
+	claimed, _ := container.ClaimedBytes(head)
+	s.endless = s.Compression == "" && len(s.files) == 0 && claimed == 0
 	return s.checkRawStream(from, head)
+}
+
+// checkSized refuses a pipe in which nothing shows where the disk ends, unless the operator has given its size.
+func (s *Source) checkSized(sizeBytes int64) error {
+	if !s.endless || sizeBytes > 0 {
+		return nil
+	}
+	return s.incomplete("add --size with the disk's size; or, ", "%s is a pipe, and nothing shows whether it ends before the disk does", s.Name)
 }
 
 // openStream sets the source's disk to the stream in, and returns the stream's first bytes. A separate goroutine reads

@@ -13,6 +13,8 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/container"
 )
 
 // Comes from: qemu.go, with an image and its backing files. Does: proves that none of their files is cut short or
@@ -129,7 +131,7 @@ func (s *Source) checkRawBacking(f *hostFile, overlayBytes int64) error {
 	if err != nil {
 		return err
 	}
-	if claimed, _ := claimedBytes(head); claimed > 0 && claimed <= f.sizeBytes {
+	if claimed, _ := container.ClaimedBytes(head); claimed > 0 && claimed <= f.sizeBytes {
 		return nil
 	}
 	return s.incomplete("if the image was never grown, "+copyAgain, "%s may be cut short: it has %d bytes, but the image on top of it has %d",

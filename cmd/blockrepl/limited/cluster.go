@@ -212,7 +212,7 @@ func (c *Cluster) connect(ctx context.Context, to record.ServerID, conf *tls.Con
 		case client.HolderOf(s.PeerCertificates[0]).Name != to.String():
 			err = fmt.Errorf("another server answers at %s", addr)
 		case s.NegotiatedProtocol != conf.NextProtos[0]:
-			err = errors.New("the server's version serves no limited doors (proxies for some volumes only): upgrade it")
+			err = errors.New("the server does not offer the protocol of limited doors (proxies for some volumes only)")
 		default:
 			if err = c.o.Check(s.PeerCertificates[0]); err == nil {
 				return conn, nil

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -56,7 +57,7 @@ func (c *commands) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, &client.CommandError{Code: client.CodeRefused, Next: "ask an admin of the cluster for a new certificate",
 				Text: fmt.Sprintf("server %s does not accept the certificate of door %s, which may have expired, or be of another CA: %v", to, c.o.Self, err)}
 		case r.Method != http.MethodGet:
-			return nil, &client.CommandError{Code: client.CodeTimeout, NoServer: true, Next: "to find out: blockrepl status",
+			return nil, &client.CommandError{Code: client.CodeTimeout, NoServer: true, Next: "to find out: " + finding.Run("status").Text,
 				Text: fmt.Sprintf("the outcome is unknown, because server %s has not answered the command: %v", to, err)}
 		}
 		failed = append(failed, reply{from: to, err: err})

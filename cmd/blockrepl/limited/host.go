@@ -21,6 +21,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -39,7 +40,8 @@ const (
 type Server interface {
 	// Admits returns an error if a certificate that TLS has verified is no longer accepted, as after its revocation.
 	Admits(c *x509.Certificate) error
-	// Await is like Admits, but a server that has just started first asks its peers for their revocations.
+	// Await is like Admits, but a server that has just started first asks its peers for their revocations, and fails
+	// if too few answer.
 	Await(ctx context.Context, c *x509.Certificate) error
 	Distrusted() Distrusted
 	// NoteUse lists the certificate, as DER, that a client has shown to a door. It verifies the certificate, because the
@@ -122,8 +124,18 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 	if conn.SetDeadline(time.Now().Add(askWait)) != nil || receive(conn, &q, questionMax) != nil {
 		return
 	}
-	_ = h.Server.Await(ctx, leaf) // only waits; tunnel and answer check the certificate again, and explain a refusal
+	// A server that may have missed revocations answers nothing. If the door is refused, tunnel and answer explain that.
+	if h.Server.Await(ctx, leaf) != nil && h.Server.Admits(leaf) == nil {
+		return
+	}
 	g := &guard{server: h.Server, door: id, cert: leaf, limit: limit, restarts: v.restarts, teams: &v.teams, connsMax: h.ConnsMax}
+	// A door that is too old still gets the answer to its hello, because that tells it whom to refuse.
+	if err := h.checkRelease(id, v); err != nil && q.Ask != askServers {
+		if q.Ask != askTunnel {
+			_ = send(conn, answer{Refused: err.Error()}) // if this fails, the door asks another server
+		}
+		return
+	}
 	if q.Ask == askTunnel {
 		h.tunnel(ctx, conn, g)
 		return
@@ -140,6 +152,16 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 		h.follow(id, v, q.Addr)
 	}
 	_ = send(conn, a) // if this fails, the door asks another server
+}
+
+// checkRelease refuses a door whose last hello named a release that is too old.
+func (h *Host) checkRelease(id record.ServerID, v *doorState) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !wire.IsTooOld(v.hello.Version) {
+		return nil
+	}
+	return fmt.Errorf("door %s (blockrepl %s) is too old for these servers: upgrade it to %s or later", id, v.hello.Version, wire.PreviousRelease)
 }
 
 // enter counts a new connection of a door, and returns the door's state. It returns nil if the door already has

@@ -55,7 +55,7 @@ type question struct {
 	// Version, UpSeconds and Addr describe the door, and are set only in a hello (askServers).
 	Version   string      `json:"version,omitempty"`
 	UpSeconds int64       `json:"up_seconds,omitempty"`
-	Addr      client.Addr `json:"addr,omitempty"` // where the door accepts its certificate's renewal; not sent by 0.3.0
+	Addr      client.Addr `json:"addr,omitempty"` // where the door accepts its certificate's renewal
 
 	Certificate []byte `json:"certificate,omitempty"` // DER; set only with askUsed
 }

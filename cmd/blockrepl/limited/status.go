@@ -16,7 +16,7 @@ func visible(all client.ClusterStatus, allows func(name string) bool) *client.Cl
 		if !allows(v.Name) {
 			continue
 		}
-		list := finding.OfVolume(&v)
+		list := slices.Clone(v.Findings)
 		for i := range list {
 			if f := &list[i]; f.Next.Text != "" {
 				f.Next = finding.Advise("at a server, not at this door (proxy): %v", f.Next)

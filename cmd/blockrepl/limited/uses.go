@@ -16,7 +16,7 @@ const (
 	usesMax = 1024
 	// usedBytesMax bounds a reported certificate, so that its base64 fits into a question. A longer one is not reported.
 	usedBytesMax = questionMax*3/4 - 64
-	// reportAgainAfter is the pause after no server has taken a report. A server of 0.5.0 takes none.
+	// reportAgainAfter is the pause after no server has taken a report.
 	reportAgainAfter = time.Minute
 )
 

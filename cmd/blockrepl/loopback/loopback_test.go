@@ -87,6 +87,31 @@ func TestOwnerIsFoundInEveryAddressFamily(t *testing.T) {
 	}
 }
 
+func TestOwnerIsToldFromAnotherUserWithTheSamePorts(t *testing.T) {
+	needRoot(t)
+	ln := listenAt(t, "127.0.0.1:0")
+	from := &net.TCPAddr{}
+	users := map[net.Conn]int{}
+	for i, uid := range []int{stranger, 0} {
+		from.IP = net.IPv4(127, 0, 0, byte(2+i))
+		dialer := net.Dialer{LocalAddr: from, Control: func(_, _ string, raw syscall.RawConn) error {
+			return raw.Control(func(fd uintptr) { _ = unix.Fchown(int(fd), uid, -1) }) // a failure shows as a wrong owner
+		}}
+		client, err := dialer.Dial("tcp", ln.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		from.Port = client.LocalAddr().(*net.TCPAddr).Port
+		users[accept(t, ln)] = uid
+	}
+	for conn, want := range users {
+		if got, err := ownerOf(conn.(*net.TCPConn)); err != nil || got.uid != want {
+			t.Errorf("%s belongs to %d (%v), want %d", conn.RemoteAddr(), got.uid, err, want)
+		}
+	}
+}
+
 // A whole command fits into the socket's buffer, and the kernel reports root as the owner of a closed socket.
 func TestClosedSocketIsRefused(t *testing.T) {
 	ln := listenAt(t, "127.0.0.1:0")
@@ -96,8 +121,8 @@ func TestClosedSocketIsRefused(t *testing.T) {
 		end  func(*net.TCPConn) error
 		want error
 	}{
-		{"closed", (*net.TCPConn).Close, errClosed},
-		{"reset", func(c *net.TCPConn) error { return errors.Join(c.SetLinger(0), c.Close()) }, errClosed},
+		{"closed", (*net.TCPConn).Close, ErrClosed},
+		{"reset", func(c *net.TCPConn) error { return errors.Join(c.SetLinger(0), c.Close()) }, ErrClosed},
 		{"still reading", (*net.TCPConn).CloseWrite, nil},
 	} {
 		client, err := net.DialTCP("tcp", nil, ln.Addr().(*net.TCPAddr))

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
@@ -29,7 +30,6 @@ type (
 		Cookie         [2]uint32
 	}
 	diagRequest struct {
-		Header                          unix.NlMsghdr
 		Family, Protocol, Extensions, _ uint8
 		States                          uint32
 		ID                              socketID
@@ -47,14 +47,15 @@ const (
 	noCookie      = ^uint32(0)
 )
 
-var errClosed = errors.New("the client's socket is closed, or not on this host")
+// ErrClosed means that no user of this host is at the other end of a connection.
+var ErrClosed = errors.New("the client's socket is closed, or not on this host")
 
 // ownerOf returns the owner of conn's other end.
 func ownerOf(conn *net.TCPConn) (owner, error) {
 	local, isTCP := conn.LocalAddr().(*net.TCPAddr)
 	remote, hasPeer := conn.RemoteAddr().(*net.TCPAddr)
 	if !isTCP || !hasPeer {
-		return owner{}, errClosed
+		return owner{}, ErrClosed
 	}
 	a, err := lookUp(remote.AddrPort(), local.AddrPort())
 	if err != nil {
@@ -67,7 +68,7 @@ func ownerOf(conn *net.TCPConn) (owner, error) {
 	// Also check that conn is still connected: after a reset its data can still be read, but its addresses may belong
 	// to another user's new connection.
 	if a.Inode == 0 || !slices.Contains(connected, a.State) || !alive(conn) {
-		return owner{}, errClosed
+		return owner{}, ErrClosed
 	}
 	return owner{int(a.UID), a.Inode}, nil
 }
@@ -83,10 +84,12 @@ func alive(conn *net.TCPConn) (ok bool) {
 
 // lookUp asks the kernel for the TCP socket with the local address from and the remote address to. A query for IPv4
 // also finds IPv6 sockets with mapped addresses.
+//
+// netlink.SocketGet cannot do this. It asks for a dump, for which the kernel compares only the ports, so it may return
+// another user's socket at another address.
 func lookUp(from, to netip.AddrPort) (a diagAnswer, err error) {
 	q := diagRequest{Family: unix.AF_INET6, Protocol: unix.IPPROTO_TCP, States: ^uint32(0),
 		ID: socketID{Interface: loopbackIndex, Cookie: [2]uint32{noCookie, noCookie}}}
-	q.Header = unix.NlMsghdr{Len: uint32(binary.Size(q)), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST}
 	if from.Addr().Unmap().Is4() {
 		q.Family = unix.AF_INET
 	}
@@ -96,7 +99,7 @@ func lookUp(from, to netip.AddrPort) (a diagAnswer, err error) {
 	copy(q.ID.PeerAddr[:], to.Addr().Unmap().AsSlice())
 	body, err := exchange(&q)
 	if errors.Is(err, unix.ENOENT) {
-		return a, errClosed
+		return a, ErrClosed
 	}
 	if err == nil {
 		_, err = binary.Decode(body, binary.NativeEndian, &a)
@@ -107,33 +110,14 @@ func lookUp(from, to netip.AddrPort) (a diagAnswer, err error) {
 	return a, nil
 }
 
-// exchange sends a request and returns the body of the answer. It never waits: the kernel answers during the send.
-func exchange(q *diagRequest) ([]byte, error) {
-	request, err := binary.Append(nil, binary.NativeEndian, q)
-	if err != nil {
+// exchange sends a request and returns the body of the answer, which the kernel gives during the send.
+func exchange(q *diagRequest) (body []byte, err error) {
+	request := nl.NewNetlinkRequest(unix.SOCK_DIAG_BY_FAMILY, 0)
+	if request.RawData, err = binary.Append(nil, binary.NativeEndian, q); err != nil {
 		return nil, err
 	}
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_SOCK_DIAG)
-	if err != nil {
-		return nil, err
-	}
-	defer unix.Close(fd)
-	if err := unix.Sendto(fd, request, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
-		return nil, err
-	}
-	answer := make([]byte, 1024)
-	n, from, err := unix.Recvfrom(fd, answer, 0)
-	if err != nil {
-		return nil, err
-	}
-	if sender, ok := from.(*unix.SockaddrNetlink); !ok || sender.Pid != 0 || n < unix.SizeofNlMsghdr+4 {
-		return nil, unix.EBADMSG
-	}
-	body := answer[unix.SizeofNlMsghdr:n]
-	if binary.NativeEndian.Uint16(answer[4:]) != unix.SOCK_DIAG_BY_FAMILY { // NLMSG_ERROR
-		return nil, unix.Errno(-int32(binary.NativeEndian.Uint32(body)))
-	}
-	return body, nil
+	answers, err := request.Execute(unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY)
+	return slices.Concat(answers...), err
 }
 
 // Probe returns an error if this process cannot learn who owns a connection.

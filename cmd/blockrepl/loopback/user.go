@@ -16,8 +16,10 @@ func User(conn net.Conn) (uid int, name string, err error) {
 		o.uid, err = peerUID(conn)
 	case *net.TCPConn:
 		o, err = ownerOf(conn)
+	case interface{ NetConn() net.Conn }:
+		return User(conn.NetConn())
 	default:
-		err = errClosed
+		err = ErrClosed
 	}
 	if err != nil {
 		return 0, "", err

@@ -19,7 +19,7 @@ func (p *Plan) Bundle(h Host) string {
 
 // InstallBundle installs a bundle that setup wrote on the first host. If dir is "", it uses the same directory as
 // that host. It returns the configuration in the bundle, and the path that it gets.
-func InstallBundle(path, dir string, dryRun bool) (*config.Config, string, error) {
+func InstallBundle(path, dir string, choice DiskChoice, dryRun bool) (*config.Config, string, error) {
 	text, err := config.ReadText(path)
 	if err != nil {
 		return nil, "", term.Usagef("setup: %w", err)
@@ -43,8 +43,15 @@ func InstallBundle(path, dir string, dryRun bool) (*config.Config, string, error
 	if err := cmp.Or(absent(configFile), absent(filepath.Join(dir, "pki"))); err != nil {
 		return nil, "", err
 	}
-	if !dryRun {
-		err = install(dir, text, []byte(keys))
+	taken, err := choice.Choose(cfg.Door)
+	if err == nil {
+		text, err = withDisks(text, taken)
+	}
+	if err == nil {
+		cfg, err = ParseConfig(text)
+	}
+	if err == nil && !dryRun {
+		err = install(dir, text, []byte(keys), taken)
 	}
 	return cfg, configFile, err
 }

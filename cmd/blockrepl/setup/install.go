@@ -15,10 +15,12 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
 // User is the user that the systemd unit runs the server as.
-const User = "blockrepl"
+const User = config.UnitUser
 
 // keyFiles lists a server's key files in bundle order.
 var keyFiles = []string{"ca-cert.pem", "server-cert.pem", "server-key.pem"}
@@ -42,9 +44,9 @@ func absent(path string) error {
 	return nil
 }
 
-// install writes a configuration and its PEM keys below dir. The configuration comes last, so that it never
-// names missing files.
-func install(dir, config string, keys []byte) error {
+// install writes a configuration and its PEM keys below dir, and gives the disks to the server's user. The configuration
+// comes last, so that it never names missing files.
+func install(dir, text string, keys []byte, taken []disks.Candidate) error {
 	blocks := map[string]*pem.Block{}
 	for _, name := range keyFiles { // check that all keys are present before writing any
 		blocks[name], keys = pem.Decode(keys)
@@ -55,6 +57,11 @@ func install(dir, config string, keys []byte) error {
 	uid, gid, err := serverUserIDs()
 	if err != nil {
 		return err
+	}
+	for i := range taken {
+		if err := handOver(&taken[i], uid); err != nil {
+			return err
+		}
 	}
 	pki := filepath.Join(dir, "pki")
 	if err := errors.Join(makeReadable(dir), makeReadable(pki)); err != nil {
@@ -74,7 +81,7 @@ func install(dir, config string, keys []byte) error {
 		}
 	}
 	path := filepath.Join(dir, "blockrepl.toml")
-	return errors.Join(os.WriteFile(path, []byte(config), 0o644), os.Chmod(path, 0o644))
+	return errors.Join(os.WriteFile(path, []byte(text), 0o644), os.Chmod(path, 0o644))
 }
 
 // makeReadable creates dir so that the server's user can read it, whatever root's umask is. It leaves an existing

@@ -55,7 +55,7 @@ func Invite(ctx context.Context, a *client.Client, q Invitation) (*Invited, erro
 		send = a.PlanInvite
 	}
 	r, err := send(ctx, client.InviteRequest{Server: q.Server, Addr: string(q.Addr), Keys: string(keys), Proof: token.Proof(), ValidSeconds: int64(q.Valid.Seconds()),
-		Force: q.NoMajority})
+		NoMajority: q.NoMajority})
 	if err != nil {
 		return nil, err
 	}

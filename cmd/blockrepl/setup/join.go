@@ -11,8 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
 )
@@ -53,8 +51,14 @@ func (p *Plan) Join(ctx context.Context, addr client.Addr, token client.JoinToke
 	limit, limited := cert.LimitIn([]byte(r.Keys))
 	door = door || limited
 	text, shared, err := p.JoinedConfig(&r, door)
+	if door {
+		p.Disks = nil
+	}
 	if err == nil {
-		err = install(p.Dir, text, []byte(r.Keys))
+		text, err = withDisks(text, p.Disks)
+	}
+	if err == nil {
+		err = install(p.Dir, text, []byte(r.Keys), p.Disks)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("join: %w; the token works only once: %s", err, daemon.InviteAgain)
@@ -87,9 +91,4 @@ func (p *Plan) JoinedConfig(r *client.JoinReport, door bool) (text string, share
 	}
 	text, err = s.text()
 	return text, shared, err
-}
-
-// FindDisks returns the disks of this host at config.DisksDir.
-func FindDisks() []disks.Candidate {
-	return disks.Discover(disks.OS{Files: datadir.OSFiles{}}, config.DisksDir)
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
@@ -17,7 +18,8 @@ type Plan struct {
 	Cluster, Volume, Size string // Volume is "" for an empty cluster
 	Dir                   string // the directory of the configuration, on each host
 	Hosts                 []Host
-	OpenNBD               bool // servers, but not doors (proxies), accept NBD clients from other hosts
+	Disks                 []disks.Candidate // of this host
+	OpenNBD               bool              // servers, but not doors (proxies), accept NBD clients from other hosts
 	Systemd               bool
 }
 
@@ -45,11 +47,14 @@ func CheckSize(text string) error {
 // Write installs this host's files and writes a bundle for every other host. It returns this host's configuration.
 func (p *Plan) Write(dryRun bool) (string, error) {
 	texts := make([]string, len(p.Hosts))
+	var err error
 	for i, h := range p.Hosts { // validate every configuration before writing any file
-		var err error
 		if texts[i], err = p.config(h); err != nil {
 			return "", err
 		}
+	}
+	if texts[0], err = withDisks(texts[0], p.Disks); err != nil {
+		return "", err
 	}
 	if err := cmp.Or(absent(p.ConfigFile()), absent(filepath.Join(p.Dir, "pki")), absent(p.Certs())); err != nil {
 		return "", err
@@ -76,7 +81,7 @@ func (p *Plan) Write(dryRun bool) (string, error) {
 		if i > 0 {
 			err = os.WriteFile(p.Bundle(h), append([]byte(texts[i]), keys...), 0o600)
 		} else {
-			err = install(p.Dir, texts[i], keys)
+			err = install(p.Dir, texts[i], keys, p.Disks)
 		}
 		if err != nil {
 			return "", err

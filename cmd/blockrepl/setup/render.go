@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"strconv"
 	"strings"
 	"text/template"
 
@@ -19,7 +18,7 @@ var configTemplate = template.Must(template.New("").Parse(`# Server {{.Self.ID}}
 # all-keys.toml among the examples has every key.
 cluster = "{{.Cluster}}"
 id      = "{{.Self.ID}}"
-data    = "/var/lib/blockrepl" # also holds the volumes, unless disks are listed below
+data    = "/var/lib/blockrepl" # also holds the volumes, unless there are disks: blockrepl disk add
 {{- if .Self.Door}}
 door    = true # holds no volumes, and serves those of the others
 {{- else if not .Open}}
@@ -27,9 +26,9 @@ door    = true # holds no volumes, and serves those of the others
 {{- end}}
 nbd     = [{{if .Open}}"{{.Self.At "10809"}}", {{end}}"127.0.0.1:10809"{{if .Systemd}}, "unix:/run/blockrepl/nbd.sock"{{end}}]
 {{if .Systemd}}admin   = "unix:/run/blockrepl/admin.sock" # commands, for root{{else}}admin   = "127.0.0.1:10811" # commands, for root and the server's user{{end}}
-loopback = "restricted" # 127.0.0.1 admits root, the server's user and, for nbd, {{if .Systemd}}the group disk{{else}}its group{{end}}
 metrics = "{{.Self.At "10812"}}" # status for monitoring, read-only
-metrics_from = ["127.0.0.1"] # add your monitoring hosts; they see all volumes' names
+# Name your monitoring hosts, which then see all volumes' names:
+# metrics_from = ["10.0.0.9"]
 {{- if .PeerTimeout}}
 peer_timeout = "{{.PeerTimeout}}" # the same on every server
 {{- end}}
@@ -38,13 +37,6 @@ moves_per_cluster = {{.}}
 {{- end}}
 {{- with .Shared.Balance}}
 balance = "{{.}}"
-{{- end}}
-{{- if not .Self.Door}}
-
-# To keep the volumes on other disks, add one table for each; see docs/servers/disks.md.
-# [[disk]]
-# name = "nvme0"
-# path = "/srv/blockrepl/nvme0"
 {{- end}}
 {{range .Servers}}
 [[server]]
@@ -58,10 +50,6 @@ door = true
 [[volume]]
 name        = "{{.Volume}}"
 size        = "{{.Size}}" # later: blockrepl volume resize
-{{- with .Copies}}
-servers     = [{{.}}]
-{{- end}}
-on_degraded = "{{.OnDegraded}}" # when a server is away {{.Meaning}}; later: blockrepl volume set
 # To use a device instead of a file, on each server before the first start:
 # image     = "/dev/vg0/{{.Volume}}"
 {{end}}
@@ -100,12 +88,10 @@ func alignComments(text string) string {
 // serverPlan is the data from which the template configTemplate renders one server's configuration.
 type serverPlan struct {
 	*Plan
-	Self                Host
-	Servers             []config.Server
-	PeerTimeout         string // "": the default
-	Copies              string // the volume's servers, quoted; "": all
-	OnDegraded, Meaning string
-	Shared              config.Shared // cluster-wide settings
+	Self        Host
+	Servers     []config.Server
+	PeerTimeout string        // "": the default
+	Shared      config.Shared // cluster-wide settings
 }
 
 // Open reports whether the server accepts NBD clients from other hosts, for the template.
@@ -115,20 +101,9 @@ func (s *serverPlan) Open() bool {
 
 // config renders and validates a host's configuration.
 func (p *Plan) config(self Host) (string, error) {
-	s := serverPlan{Plan: p, Self: self, OnDegraded: "suspend", Meaning: "writes wait", Shared: config.Shared{Mode: "allow", CA: config.SharedCA}}
-	var copies []string
+	s := serverPlan{Plan: p, Self: self, Shared: config.Shared{Mode: "allow", CA: config.SharedCA}}
 	for _, h := range p.Hosts {
 		s.Servers = append(s.Servers, config.Server{ID: h.ID, Addr: client.Addr(h.At(client.PeersPort)), Door: h.Door})
-		if !h.Door {
-			copies = append(copies, strconv.Quote(h.ID))
-		}
-	}
-	if len(copies) < len(p.Hosts) {
-		s.Copies = strings.Join(copies, ", ")
-	}
-	if len(copies) > 2 {
-		s.OnDegraded = "majority"
-		s.Meaning = "the others continue"
 	}
 	return s.text()
 }

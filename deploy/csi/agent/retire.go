@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: a server that is down, and whose Node is deleted. Does: rebuilds that server's copies on other servers
@@ -77,7 +78,7 @@ func (a *agent) retire(ctx context.Context, id, name string) error {
 		return fmt.Errorf("heal server %s: %w", id, err)
 	}
 	if _, err := a.admin.Retire(ctx, client.RetireRequest{Server: id}); err != nil {
-		return fmt.Errorf("server %s stays until its copies are healed; see `blockrepl status`: %w", id, err)
+		return fmt.Errorf("server %s stays until its copies are healed; see `%v`: %w", id, finding.Run("status"), err)
 	}
 	a.log.Info("retired the server of a deleted node", "node", name, "peer", id)
 	return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: a change of the node's labels, taints or cordon. Does: drains a server before it becomes a door (a
@@ -56,7 +57,7 @@ func (a *agent) drain(ctx context.Context) error {
 	return a.restartAs(true)
 }
 
-var errKeepsRemoved = errors.New("the server keeps removed volumes until they expire; see `blockrepl volume list`")
+var errKeepsRemoved = fmt.Errorf("the server keeps removed volumes until they expire; see `%v`", finding.Run("volume list"))
 
 // holdsNothing returns nil once a server that is being drained certainly has no volumes left, not even removed ones.
 func holdsNothing(s *client.ClusterStatus) error {
@@ -65,7 +66,7 @@ func holdsNothing(s *client.ClusterStatus) error {
 	}
 	member := func(v client.ClusterVolume) bool { return memberOf(&v, s.Server) != nil }
 	if len(s.Volumes) > 0 || slices.ContainsFunc(s.ClusterVolumes, member) {
-		return fmt.Errorf("the server still has volumes; `blockrepl server drain %s` shows their moves", s.Server)
+		return fmt.Errorf("the server still has volumes; `%v` shows their moves", finding.Run("server drain", s.Server))
 	}
 	// The status counts a server's removed volumes only while that server is being drained.
 	own := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == s.Server && o.Draining })

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: a rolling update of the DaemonSet, which replaces a pod when all others are ready. Does: reports a new
@@ -85,7 +86,7 @@ func memberOf(v *client.ClusterVolume, server string) *client.MemberStatus {
 }
 
 func unhealthy(v *client.ClusterVolume) error {
-	return fmt.Errorf("volume %s is %s; see `blockrepl status %[1]s`", v.Name, v.State)
+	return fmt.Errorf("volume %s is %s; see `%v`", v.Name, v.State, finding.Run("status", v.Name))
 }
 
 // checkReady returns nil if the server has caught up at any time since its start.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 	"github.com/blockrepl/blockrepl/deploy/csi/settle"
 )
@@ -192,7 +193,7 @@ func hasLeft(s *client.ClusterStatus) error {
 		return errors.New("the server is about to become a door (a proxy without copies)")
 	case errors.Is(err, errKeepsRemoved): // the server cannot become a door, so it still counts as a voter
 		if running, voters := countVoters(s); running-1 <= voters/2 {
-			return errors.New("the cluster would lose its majority; retire the servers that are gone: blockrepl server retire ID")
+			return fmt.Errorf("the cluster would lose its majority; retire the servers that are gone: %v", finding.Run("server retire", "ID"))
 		}
 		return nil
 	}

@@ -1,5 +1,5 @@
 # `make image` builds it. It holds the server and the driver.
-image: blockrepl-csi:0.6.0
+image: blockrepl-csi:0.7.0-dev
 imagePullSecrets: []
 
 # See docs/kubernetes/kubernetes-servers.md.
@@ -62,9 +62,6 @@ controller:
   tolerations: []
   # Free a deleted volume's space at once. Otherwise it can be restored for seven days.
   purge: false
-  # Delete a pod that keeps a restarted server or driver off a full node. Otherwise that node's volumes wait until you delete one.
-  # The controller may then list and delete all pods; see docs/kubernetes/kubernetes-full-nodes.md.
-  makeRoom: true
 
 # `kubectl drain` and autoscalers wait while a volume cannot do without the node; see docs/kubernetes/kubernetes-servers.md.
 drainGuard:
@@ -105,7 +102,8 @@ storageCapacity: false
 # sidecars.healthMonitor overrides its image.
 volumeHealth: false
 
-# The service blockrepl-metrics leads to the server on each node.
+# The service blockrepl-metrics leads to the server on each node. The servers admit only the networks that you name
+# in servers.settings, such as: metrics_from = ["10.244.0.0/16"]
 metrics:
   port: 10812
   # Add a ServiceMonitor and a PrometheusRule with the alerts. Both get the labels, by which a Prometheus selects them.

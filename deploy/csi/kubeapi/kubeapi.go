@@ -86,10 +86,6 @@ func (k *Client) Get(ctx context.Context, path string, out any) error {
 	return k.Do(ctx, http.MethodGet, path, nil, out)
 }
 
-// StrategicPatch is the body of a PATCH that changes single items of a list, such as one container of a pod. Any other
-// body of a PATCH replaces each list that it names.
-type StrategicPatch map[string]any
-
 // Do sends a request, with in as its body unless that is nil, and decodes the answer into out.
 func (k *Client) Do(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, apiWait)
@@ -110,9 +106,7 @@ func (k *Client) Do(ctx context.Context, method, path string, in, out any) error
 	}
 	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	req.Header.Set("Content-Type", "application/json")
-	if _, strategic := in.(StrategicPatch); strategic {
-		req.Header.Set("Content-Type", "application/strategic-merge-patch+json")
-	} else if method == http.MethodPatch {
+	if method == http.MethodPatch {
 		req.Header.Set("Content-Type", "application/merge-patch+json")
 	}
 	resp, err := k.HTTP.Do(req)

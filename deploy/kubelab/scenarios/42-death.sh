@@ -13,7 +13,7 @@ await 60 is degraded of data .state
 power_on "$victim"
 timed "its copy is in sync" await 600 is healthy of data .state
 writes writer
-at "$victim" verify "$(volume data)"
+at "$victim" volume scrub "$(volume data)"
 
 say "every confirmed write is there"
 confirmed=$(kubectl logs writer)

@@ -60,7 +60,7 @@ await 120 whole
 
 # node1 runs the most pods of the chart, so the slow lab does better without its death.
 victim=${all[-1]}
-[ "$servers" = hosts ] || [ "$(master files)" = "$victim" ] || at "$victim" promote "$(volume files)"
+[ "$servers" = hosts ] || [ "$(master files)" = "$victim" ] || at "$victim" volume promote "$(volume files)"
 [ "$(gateway files)" = "$victim" ] || admin share move "$(volume files)" "csi-$victim"
 unharmed "${all[@]}"
 say "$victim dies with the gateway"

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore/storetest"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
+	"github.com/blockrepl/blockrepl/blockrepl/base/blockrun"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -44,7 +45,7 @@ type World struct {
 	Store       *storetest.Failing
 	Up          [2]*archive.Uploader // the uploaders of two servers
 	Copying     *archive.Copy        // the unfinished base, or nil
-	Version1    bool                 // a member runs 0.4.0
+	Version1    bool                 // the next bases are of version 1
 	BytesRead   int64                // bytes that bases have read
 }
 
@@ -221,7 +222,7 @@ func AllData(x record.Extent) iter.Seq2[record.Extent, error] {
 
 func dataIn(image []byte, x record.Extent) iter.Seq2[record.Extent, error] {
 	return func(yield func(record.Extent, error) bool) {
-		for found, zero := range archive.BlockRuns(image[min(x.Lo, int64(len(image))):min(x.Hi, int64(len(image)))], x.Lo) {
+		for found, zero := range blockrun.Zeroes(image[min(x.Lo, int64(len(image))):min(x.Hi, int64(len(image)))], x.Lo) {
 			if !zero && !yield(found, nil) {
 				return
 			}
@@ -265,6 +266,10 @@ func (w *World) StepBase() {
 		if _, err := u.Send(ctx); err != nil {
 			return
 		}
+		if end, _ := u.End(); w.Version1 && end.Seq == w.Commit && end.Seq > 0 {
+			w.baseOfVersion1(end)
+			return
+		}
 		c, err := u.BeginCopy(ctx, nil)
 		if errors.Is(err, archive.ErrLocked) { // a failed pruning has left its lock, which now expires
 			dir := u.Archive.Dir(objstore.LocksDir)
@@ -277,7 +282,7 @@ func (w *World) StepBase() {
 		if err != nil {
 			return
 		}
-		if c.Run(ctx, w, archive.CopyOptions{Version1: w.Version1}, func() (record.Seq, error) { return w.Commit, nil }) != nil {
+		if c.Run(ctx, w, archive.CopyOptions{}, func() (record.Seq, error) { return w.Commit, nil }) != nil {
 			_ = c.Cancel(ctx)
 			return
 		}
@@ -332,8 +337,8 @@ func (w *World) Check() (points int) {
 			if err != nil {
 				w.T.Fatalf("restore number %d: %v", n, err)
 			}
-			if at.Seq != n || at.Pos != w.Recs[n-1].Pos() {
-				w.T.Fatalf("restored %v, want number %d", at.Pos, n)
+			if at.Seq != n || at.Pos != w.Recs[n-1].Pos() || p.End.Pos != at.Pos {
+				w.T.Fatalf("planned %v and restored %v, want number %d", p.End.Pos, at.Pos, n)
 			}
 			if want := w.At(n); !bytes.Equal(m.Bytes, want) {
 				i := 0

@@ -113,9 +113,13 @@ func (w *World) NextBase(keep retention.Keep) *archive.Base {
 	w.Send(0, true)
 	w.Up[0].ChangesSince = old.ChangesSince
 	w.Up[0].LastBreak = old.LastBreak
+	if w.Version1 {
+		end, _ := w.Up[0].End()
+		return w.baseOfVersion1(end)
+	}
 	c, err := w.Up[0].BeginCopy(ctx, nil)
 	if err == nil {
-		err = c.Run(ctx, w, archive.CopyOptions{Version1: w.Version1}, func() (record.Seq, error) { return w.Commit, nil })
+		err = c.Run(ctx, w, archive.CopyOptions{}, func() (record.Seq, error) { return w.Commit, nil })
 	}
 	if err != nil {
 		w.T.Fatal(err)

@@ -72,14 +72,8 @@ func Small(t *testing.T, a *archive.Archive) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	base, err := a.CopyChunks(ctx, Still(bytes.Repeat([]byte("old."), 128)), archive.CopyOptions{Version1: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	base.Name, base.BaseName = "vol0", archive.BaseName{At: place(1).Pos, From: place(1).Pos, Time: place(1).Time}
-	if err := a.PutBase(ctx, base); err != nil {
-		t.Fatal(err)
-	}
+	base := &archive.Base{Name: "vol0", BaseName: archive.BaseName{At: place(1).Pos, From: place(1).Pos, Time: place(1).Time}}
+	PutBaseOfVersion1(t, a, base, append(bytes.Repeat([]byte("old."), 128), make([]byte, 512)...))
 	h := &archive.Manifest{Cluster: "lab", Name: "vol0", Size: 1024, Server: "a", Written: time.Unix(1e9, 0).UTC(), Timelines: []archive.Timeline{{From: place(1), To: archive.TimedPos{Pos: segment.To, Time: segment.Time}}},
 		Epochs: []archive.Epoch{{Epoch: recs[0].Epoch, First: 1, Sum: recs[0].Sum}}}
 	object, err := a.SealManifest(h)

@@ -42,7 +42,7 @@ func TestAnyServerListsTheObstaclesOfAllAndNamesTheMissing(t *testing.T) {
 		store.Away.Store(true)
 		conn.Write(0, make([]byte, 512))
 		c.Kill(2)
-		time.Sleep(30 * time.Second) // virtual time
+		time.Sleep(10 * time.Second) // virtual time, but less than the master waits for a sender that fails
 		list := listAt(c, 0, false)
 		stuck := func(j client.Job) bool {
 			return j.Server == "b" && j.Kind == "backup" && j.Volume == c.Volume.Name && j.Obstacle != "" && j.Failures > 0 && j.NextTrySeconds > 0

@@ -136,7 +136,7 @@ func beside(t *testing.T, start func(*servertest.Cluster), every time.Duration) 
 		for off := int64(0); off < sourceBytes; off += 1 << 20 {
 			source.Write(off, bytes.Repeat(block, 1<<20/len(block))) // no zeroes, because copiers skip them
 		}
-		c.Must(c.Operator(0).Bookmark(t.Context(), "source", client.BookmarkRequest{Name: "full"}))
+		c.Must(c.Operator(0).Snapshot(t.Context(), "source", client.SnapshotRequest{Name: "full"}))
 		time.Sleep(2 * time.Second) // those writes no longer count
 		d.slow.Store(true)
 		if start == nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -178,7 +179,7 @@ func TestPromotingTheMasterKeepsItButBalancingDoesNot(t *testing.T) {
 func TestMoveThatTheClientCarriesOutDoesNotPinTheMaster(t *testing.T) {
 	inLab(t, 3, client.CreateRequest{Servers: abc, Follow: "master"}, func(t *testing.T, l *lab) {
 		move := client.Move{Volume: "vol0", From: "a", To: "c"}
-		l.Must(nil, move.Carry(t.Context(), func(ctx context.Context, _, volume string, q client.PromoteRequest) (client.PromoteReport, error) {
+		l.Must(nil, balance.Carry(t.Context(), move, func(ctx context.Context, _, volume string, q client.PromoteRequest) (client.PromoteReport, error) {
 			return l.Operator(2).Promote(ctx, volume, q)
 		}))
 		l.after(time.Second, "c")
@@ -192,7 +193,7 @@ func TestBalanceLeavesAMasterAtItsWriter(t *testing.T) {
 		l.Must(l.Operator(0).Create(t.Context(), "vol1", client.CreateRequest{SizeBytes: 1 << 20, Servers: abc, Follow: "master"}))
 		l.write(0, "vm", "")
 		time.Sleep(time.Second)
-		if got := new(l.cluster()).Moves(); len(got) != 1 || got[0].Volume != "vol1" {
+		if got := balance.Moves(new(l.cluster())); len(got) != 1 || got[0].Volume != "vol1" {
 			t.Errorf("got the moves %+v, want one of the volume without a writer", got)
 		}
 	})

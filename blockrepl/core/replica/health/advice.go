@@ -26,50 +26,65 @@ type Advice struct {
 // Do is the kind of action that an Advice recommends.
 type Do string
 
-// These actions are blockrepl commands. Their arguments are the volume and Advice.Servers.
-const (
-	DoStatus    Do = "status"
-	DoPromote   Do = "promote"
-	DoForget    Do = "forget"
-	DoTakeBack  Do = "take-back" // undo the exclusion of a server, with `forget --undo`
-	DoResolve   Do = "resolve"   // resolve a split brain: keep the side of Servers[0], and give up that of Servers[1]
-	DoInit      Do = "init"
-	DoAddMember Do = "member-add"
+// Action is what all advice of one kind has in common. Its texts have placeholders, which package explain fills.
+type Action struct {
+	Operation string   // the command, or "" for manual work
+	Arguments []string // the command's arguments after the volume's name; {id} is the first of Advice.Servers
+	Sentence  string   // the manual work
+}
+
+// Actions describes each kind of advice.
+var Actions = map[Do]Action{}
+
+func command(do Do, operation string, arguments ...string) Do {
+	Actions[do] = Action{Operation: operation, Arguments: arguments}
+	return do
+}
+
+func manual(do Do, sentence string) Do {
+	Actions[do] = Action{Sentence: sentence}
+	return do
+}
+
+// These actions are blockrepl commands.
+var (
+	DoStatus    = command("status", "status")
+	DoPromote   = command("promote", "volume promote")
+	DoForget    = command("forget", "volume member exclude", "{id}")
+	DoTakeBack  = command("take-back", "volume member exclude", "{id}", "--undo")
+	DoResolve   = command("resolve", "volume resolve", "--winner", "{id}") // resolve a split brain: keep the side of Servers[0], and give up that of Servers[1]
+	DoInit      = command("init", "volume init")
+	DoAddMember = command("member-add", "volume member add", "{id}")
 )
 
-// Actions other than commands.
-const (
-	DoWait         Do = "wait"          // wait for a change that is in progress
-	DoStopClients  Do = "stop-clients"  // stop the volume's clients
-	DoStart        Do = "start"         // start the servers in Advice.Servers
-	DoStartMore    Do = "start-more"    // start or repair more servers, whichever they are
-	DoStartAll     Do = "start-all"     // find out why servers keep restarting, and start all of them
-	DoReach        Do = "reach"         // see if one of Servers is the master; then start them, or repair the network
-	DoRestart      Do = "restart"       // restart or repair Servers[0]
-	DoCheck        Do = "check"         // check the disk of Servers[0], and the network to that server
-	DoCheckDisk    Do = "check-disk"    // check this server's disk
-	DoRepairDisk   Do = "repair-disk"   // repair the disk of Servers[0], then restart that server
-	DoMakeSpace    Do = "make-space"    // free some space on Servers[0], in the file system of Path
-	DoRestore      Do = "restore"       // restore the lost data directory and image of one of Servers
-	DoRestoreImage Do = "restore-image" // put this server's right image back
-	DoSwapBack     Do = "swap-back"     // put the data directory of Servers[0] back; it runs on a wrong one
-	DoFindSwapped  Do = "find-swapped"  // find which of Servers has the wrong data directory, and put the right one back
-	DoStop         Do = "stop"          // stop this server
-	DoSwitchOff    Do = "switch-off"    // power off Servers[0]
-	DoFindRecord   Do = "find-record"   // start a server that has record Seq, then restart this server
-	DoGiveUp       Do = "give-up"       // give the volume up; its image holds the state before record Seq
-	DoConfigure    Do = "configure"     // make all configurations equal, then restart the changed servers
-	DoUnconfigure  Do = "unconfigure"   // take the volume out of this server's configuration
+// Actions other than commands. {server} is the first of Advice.Servers, {any} is any of them, and {start} says how to
+// bring them all back.
+var (
+	DoWait         = manual("wait", "wait for a minute")
+	DoStopClients  = manual("stop-clients", "stop the clients of {volume} and compare both sides")
+	DoStart        = manual("start", "{start}")
+	DoStartMore    = manual("start-more", "start or repair more servers")
+	DoStartAll     = manual("start-all", "find out why servers restart, and start all of them")
+	DoReach        = manual("reach", "{start}, or repair the network")
+	DoRestart      = manual("restart", "repair or restart {server}")
+	DoCheck        = manual("check", "check the disk of {server} and the network to it")
+	DoCheckDisk    = manual("check-disk", "check this server's disk")
+	DoRepairDisk   = manual("repair-disk", "repair the disk of {server}, and restart it")
+	DoMakeSpace    = manual("make-space", "free some space on {server}{path}")
+	DoRestore      = manual("restore", "restore the data directory and image of {any}, both of the same moment")
+	DoRestoreImage = manual("restore-image", "put the right image back, and restart this server")
+	DoSwapBack     = manual("swap-back", "put the data directory of {server} back in its place")
+	DoFindSwapped  = manual("find-swapped", "find out which has the wrong data directory, {any}, and put the right one back")
+	DoStop         = manual("stop", "stop this server")
+	DoSwitchOff    = manual("switch-off", "switch {server} off")
+	DoFindRecord   = manual("find-record", "start a server that has record {number}, and restart this one")
+	DoGiveUp       = manual("give-up", "give the volume up: its image is the state before record {number}")
+	DoConfigure    = manual("configure", "make the configurations equal, and restart the servers whose configuration changed")
+	DoUnconfigure  = manual("unconfigure", "remove the volume from this server's configuration, and restart this server")
 )
 
 // Command reports whether a is a command that changes something.
-func (a *Advice) Command() bool {
-	switch a.Do {
-	case DoPromote, DoForget, DoTakeBack, DoResolve, DoInit, DoAddMember:
-		return true
-	}
-	return false
-}
+func (a *Advice) Command() bool { return a.Do != DoStatus && Actions[a.Do].Operation != "" }
 
 // PromoteAt advises promoting one of these in-sync servers.
 func PromoteAt(list ...record.ServerID) Advice { return Advice{Do: DoPromote, At: list} }

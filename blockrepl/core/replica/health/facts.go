@@ -1,6 +1,6 @@
 // Package health derives a volume's condition on one server, with reasons and advice, as a pure function of
-// the facts that the state machine supplies. Package explain renders the result in English, and the
-// simulators' operators follow the advice as data.
+// the facts that the state machine supplies. Each kind of reason and advice is declared with its sentence, which
+// package explain fills in for a reader. The simulators' operators follow the advice as data.
 package health
 
 import (
@@ -125,7 +125,7 @@ type Peer struct {
 	Matches   bool // the peer holds this epoch's first record
 	Follows   bool // the peer has joined this epoch
 	NeedsCopy bool // the peer has lost data
-	Forced    bool // excluding the peer requires --force
+	Forced    bool // excluding the peer requires --no-majority
 
 	Durable, Applied record.Seq
 	Hole             record.Seq    // a record that the peer needs in order to join, and that no server can send

@@ -126,7 +126,7 @@ func (f *Facts) recoverOrExclude(id record.ServerID) []Advice {
 // orExclude returns help, plus the alternative of excluding (forgetting) server id where that works too. It never
 // offers the exclusion while this server lacks a record that the peer may hold.
 //
-// The advice never includes --force; the command's refusal asks for it. The flag asserts a fact that this server cannot
+// The advice never includes --no-majority; the command's refusal asks for it. The flag asserts a fact that this server cannot
 // verify, and an operator who copied it blindly could create a second master.
 func (f *Facts) orExclude(help Advice, id record.ServerID) []Advice {
 	p := f.Peer(id)

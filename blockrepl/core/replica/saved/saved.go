@@ -162,6 +162,10 @@ func (h *Hard) Incarnation(i record.Incarnation) record.Incarnation {
 	return i
 }
 
+// AwaitsItsData reports whether the volume's only member is distrusted. No resync can follow. The operator either accepts
+// this data or puts the right data back, so the data directory must keep its record of the right data.
+func (h *Hard) AwaitsItsData() bool { return h.DistrustReason != "" && len(h.State.Members) == 1 }
+
 // Lost returns the evidence in h that the journal of server self once extended beyond last, or the zero
 // Reason. The evidence is a higher Match or Checkpoint, or an epoch of self that begins later: its record was
 // stored in the same batch as h.

@@ -70,8 +70,8 @@ func (t *ClientMap) noteArrivals(b *Bars) {
 	}
 }
 
-// trimArrivals keeps the arrivals within the bytes that the entries leave free. They evict no entry, because a server of
-// release 0.5.0 would keep that entry.
+// trimArrivals keeps the arrivals within the bytes that the entries leave free. They evict no entry, because every release must
+// derive the same entries from the same records.
 func (t *ClientMap) trimArrivals() {
 	room := min(arrivalsMax, (bytesMax-t.size())/arrivalBytes)
 	t.Arrivals = t.Arrivals[max(0, len(t.Arrivals)-room):]

@@ -19,10 +19,11 @@ const (
 	Barred                   // the client may not write
 )
 
-// Bars is the part of a mark that bars, admits or announces clients. A server of release 0.5.0 ignores it.
+// Bars is the part of a mark that bars, admits or announces clients.
 type Bars struct {
 	Add   []Bar  `json:"add,omitempty"`
 	Admit string `json:"admit,omitempty"` // the identity whose bar is lifted
+	Lift  string `json:"lift,omitempty"`  // the identity whose inherited bar is lifted; see legacy.go
 	// Arrives and Departs add and remove an entry of ClientMap.Arrivals.
 	Arrives *Arrival `json:"arrives,omitempty"`
 	Departs *Arrival `json:"departs,omitempty"`
@@ -55,6 +56,16 @@ func (b *Bars) Mark() Command { return Command{Done: true, Bars: b} }
 func (t *ClientMap) IsBarred(identity string) bool {
 	e := t.entry(identity)
 	return e != nil && e.Standing == Barred
+}
+
+// BarredClients returns the identities that may write only with a token, in ascending order.
+func (t *ClientMap) BarredClients() (identities []string) {
+	for i := range t.Entries {
+		if t.Entries[i].Standing == Barred {
+			identities = append(identities, t.Entries[i].Identity)
+		}
+	}
+	return identities
 }
 
 // displace ends e, because the attach mark m competes with it. Only a client's takeover bars e. Without a takeover the
@@ -102,6 +113,9 @@ func (t *ClientMap) applyBars(b *Bars) {
 		}
 		e.Attached, e.Standing, e.Token = false, Barred, max(e.Token, bar.Token)
 		t.put(e)
+	}
+	if b.Lift != "" {
+		t.lift(b.Lift)
 	}
 	i, found := t.find(b.Admit)
 	if !found || t.Entries[i].Standing != Barred {

@@ -13,7 +13,6 @@ import (
 const breakReasonMax = 256
 
 // Break returns the mark (control record) that declares a break. `journal show` displays why, which must not be empty.
-// A server of release 0.5.0 ignores the mark.
 func Break(why string) Command {
 	return Command{Done: true, Break: why[:min(len(why), breakReasonMax)]}
 }

@@ -47,7 +47,13 @@ type ClientMap struct {
 	Handshakes []AttachedHandshake `json:",omitempty"`
 	// Arrivals lists the clients that may write but have not attached, oldest first. The slice is immutable.
 	Arrivals []Arrival `json:",omitempty"`
-	bytes    int       // size of Entries; 0: not counted yet
+	// Staying lists the generations of the attachments that outlast their connections, or did until they ended. The
+	// slice is immutable.
+	Staying []record.Seq `json:",omitempty"`
+	// Lifted lists the identities whose inherited bars `volume admit` has lifted, as hashes, oldest first. The slice is
+	// immutable.
+	Lifted []uint64 `json:",omitempty"`
+	bytes  int      // size of Entries; 0: not counted yet
 }
 
 // Entry is one client identity's newest attachment.
@@ -81,16 +87,17 @@ type MarkPayload struct {
 	// Route identifies an attach request from a door (proxy), so that the door recognizes its attachment after losing
 	// the answer.
 	Route uint64 `json:"route,omitempty"`
-	// Command is sent with Detach set and no attachment, so that servers without snapshot support treat the
-	// mark as a no-op.
+	// Command is sent with Detach set and no attachment, so that the mark attaches and detaches nobody.
 	Command *Command `json:"bookmark,omitempty"`
-	// Precondition, if not nil, makes Command conditional. A master of 0.3.0 ignores it.
+	// Precondition, if not nil, makes Command conditional.
 	Precondition *Precondition `json:"basis,omitempty"`
 	// Standby replaces the client map's standby state, atomically with the change in Command. If no snapshot is to
 	// change, Command is NoCommand.
 	Standby *Standby `json:"standby,omitempty"`
 	// Passive is set in an attach mark that ends no fill; see passive.go.
 	Passive bool `json:"passive,omitempty"`
+	// Stays is set in the attach mark of a client that outlasts its connections; see stay.go.
+	Stays bool `json:"stays,omitempty"`
 	// Writes is the generation of a passive attachment that is about to write. Like Command, it is sent with Detach set
 	// and no attachment.
 	Writes record.Seq `json:"writes,omitempty"`
@@ -248,6 +255,7 @@ func (t *ClientMap) Apply(c *Change, shared bool) {
 	}
 	t.noteHandshake(c.Seq, m.Handshake)
 	t.put(Entry{Identity: m.Identity, Gen: c.Seq, Server: c.origin, Token: m.Token, Attached: true, Standing: t.standingAfter(m), Route: m.Route})
+	t.noteStaying(c.Seq, m)
 }
 
 // put adds or replaces the entry of an identity. It never lowers the identity's token.

@@ -28,8 +28,7 @@ type Command struct {
 	// sets Done or Remove.
 	RollbackTo record.Seq `json:"back,omitempty"`
 	Done       bool       `json:"done,omitempty"`
-	// AcceptLoss lets the rollback write zeroes in place of old content that no server can read. A master of release
-	// 0.3.0 ignores the field, and its rollback stalls at such content.
+	// AcceptLoss lets the rollback write zeroes in place of old content that no server can read.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	Hold       bool `json:"hold,omitempty"`
 	AdminHold  bool `json:"admin_hold,omitempty"`

@@ -58,7 +58,6 @@ func (s Span) Hides(seq record.Seq) bool {
 }
 
 // Load is the payload of the marks (control records) before and after `volume init` writes a volume's initial content.
-// A server of release 0.4.0 ignores it.
 type Load struct {
 	// Writer is 0 in the mark that begins an init. In the mark that ends the init, Writer is the generation of the
 	// attachment that wrote the content, so that a late mark cannot end the next init.
@@ -157,7 +156,7 @@ func (f *Fill) attach(m *MarkPayload, gen record.Seq) {
 		f.Import = m.Identity == ImportIdentity
 	case m.Identity == FollowerIdentity:
 		f.Standby = true
-	// A client of release 0.4.0 may call itself RollbackIdentity, but cannot take over under that name.
+	// In a mark of release 0.4.0 a client may be called RollbackIdentity, but never with a takeover.
 	case m.Identity == RollbackIdentity && m.Takeover:
 		if f.Rollback == "" {
 			f.Rollback = unknownRollback
@@ -255,7 +254,7 @@ func FillAt(seq, consistent record.Seq, get func(record.Seq) (*record.Record, er
 const endedMax = 16
 
 // Fills holds a volume's newest fills. It is immutable, and nil if there was none. A client map that a server of
-// release 0.4.0 has stored or sent has no Fills.
+// release 0.4.0 has stored has no Fills.
 type Fills struct {
 	Open  Fill   `json:"open,omitzero"`
 	Ended []Span `json:"ended,omitempty"` // ascending

@@ -77,6 +77,7 @@ func (t *ClientMap) Overtaken(c Tenure, h Handshake, shared bool) bool {
 	if theirs := t.handshakeOf(rival.Gen); !theirs.IsZero() {
 		return theirs.After(h)
 	}
-	// The rival came through a server of release 0.5.0. Under the same name it may be the source of a live migration.
+	// The rival's handshake is forgotten, or its mark is of release 0.5.0 and has none.
+	// Under the same name it may be the source of a live migration.
 	return h.Seq != 0 && rival.Identity != c.Identity
 }

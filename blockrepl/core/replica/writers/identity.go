@@ -1,7 +1,7 @@
 package writers
 
-// The client map is keyed by identity, and a few identities are reserved for a server's own work. Servers of release
-// 0.4.0 expect exactly these, so a client that has chosen one of them gets another identity instead.
+// The client map is keyed by identity, and a few identities are reserved for a server's own work. Stored marks
+// have exactly these, so a client that has chosen one of them gets another identity instead.
 
 // ImportIdentity is the identity under which `volume import` attaches as a client.
 const ImportIdentity = "blockrepl import"
@@ -20,8 +20,8 @@ func isReserved(name string) bool {
 }
 
 // IsOwn reports whether an attached identity stands for a server's own work, and not for a client. RollbackIdentity
-// counts only during a rollback, when no client is attached, because a server of release 0.4.0 admits a client of that
-// name.
+// counts only during a rollback, when no client is attached, because a client map of release 0.4.0 may list a client of
+// that name.
 func IsOwn(identity string, rollsBack bool) bool {
 	return identity == RollbackIdentity && rollsBack || identity == FollowerIdentity || IsPopulating(identity)
 }

@@ -11,8 +11,7 @@ import (
 )
 
 // A clone or restore job is stored as the identity of a client that attaches and writes nothing. The client map is part
-// of the log, so the job survives crashes, failovers and resyncs. A new field would not survive, because release 0.3.0
-// drops unknown fields of a client map, and looks for jobs among the identities. Only this file knows the stored form.
+// of the log, so the job survives crashes, failovers and resyncs. Only this file knows the stored form.
 
 // InitIdentity is the client name under which a server itself writes a volume's initial content, for `volume init`, a
 // clone or a restore.

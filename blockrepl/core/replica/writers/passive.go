@@ -9,8 +9,7 @@ import (
 // A fence or a takeover attaches a client that may never write. During an unfinished init, restore or clone, such an
 // attachment is passive: the volume still counts as partly filled, and the command can be repeated once the client has
 // left. Before the client's first write, its server commits a mark with MarkPayload.Writes, which ends the fill.
-//
-// The client's own server sends both marks, so the master may be of release 0.5.0, which ignores both fields.
+// The client's own server sends both marks.
 
 // PassiveIdentity stands, in ClientMap.Generations, for all clients that have attached passively and left without a
 // write. No client can have this identity.

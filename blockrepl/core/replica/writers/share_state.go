@@ -17,7 +17,7 @@ type ShareState struct {
 	Number  uint64       `json:"number"`
 }
 
-// Mark returns the mark payload that records s. A server of release 0.4.0 takes it for NoCommand.
+// Mark returns the mark payload that records s.
 func (s ShareState) Mark() Command { return Command{Done: true, ShareState: &s} }
 
 // IsLaterThan reports whether s is a later version than o.

@@ -11,11 +11,11 @@ type Snapshot struct {
 	Name   string
 	Keep   time.Duration // how long the snapshot is kept; 0: until it is removed
 	Remove bool
-	// UnlessHeld makes Remove spare a held snapshot. Servers before 0.4.0 ignore it.
+	// UnlessHeld makes Remove spare a held snapshot.
 	UnlessHeld bool
 	// Hold protects the snapshot from everything but a removal by its name.
 	Hold bool
-	// AdminHold marks the hold as an admin's, which no operator may end. Servers before 0.6.0 ignore it.
+	// AdminHold marks the hold as an admin's, which no operator may end.
 	AdminHold bool
 	// Source and Taken are set if a standby copies a snapshot of its source volume. They are the original snapshot's
 	// record number, and its time in ns since 1970.

@@ -54,9 +54,9 @@ type Standby struct {
 	Has           Moment         `json:"has,omitzero"` // the last consistent state of the source that the standby has reached, or zero
 	DirtyInterval *DirtyInterval `json:"stretch,omitempty"`
 	Successor     *Successor     `json:"successor,omitempty"` // set while Superseded
-	// Proof is a client.Proof: the outcome of the comparisons with Source. Servers of release 0.5.0 drop the field.
+	// Proof is a client.Proof: the outcome of the comparisons with Source.
 	Proof json.RawMessage `json:"proof,omitempty"`
-	// Rebuilt is zero unless the source's manifest had to be rebuilt. Servers of release 0.5.0 drop the field.
+	// Rebuilt is zero unless the source's manifest had to be rebuilt.
 	Rebuilt Rebuilt `json:"rebuilt,omitzero"`
 }
 
@@ -77,7 +77,7 @@ type Source struct {
 	Archive string          `json:"archive"` // the id of a backupmeta.Follow
 	Volume  record.VolumeID `json:"volume"`
 	Name    string          `json:"name,omitempty"` // the source's name; set once the standby has that name too
-	// Renamed is the source's new name until the standby has been renamed too. Servers of release 0.4.0 drop the field.
+	// Renamed is the source's new name until the standby has been renamed too.
 	Renamed string `json:"renamed,omitempty"`
 	// Since is the record with which the source itself last stopped being a standby (its Standby.Ended). The source's
 	// earlier states belong to an earlier generation.
@@ -113,7 +113,7 @@ type DirtyInterval struct {
 	From Moment `json:"from,omitzero"`
 	Upto Moment `json:"upto,omitzero"`
 	// Fill is the fill (such as a rollback) that was open in the source at From. The source's states are not consistent
-	// until that fill ends. A server of release 0.4.0 reads and stores only Rollback, which repeats Fill.Rollback. Use
+	// until that fill ends. Release 0.4.0 has stored only Rollback, which repeats Fill.Rollback. Use
 	// Filling and SetFilling.
 	Rollback string `json:"rollback,omitempty"`
 	Fill     Fill   `json:"fill,omitzero"`
@@ -203,4 +203,9 @@ func (t *ClientMap) setStandby(next Standby, seq record.Seq, at int64) {
 	}
 	next.Seq = seq
 	t.Standby = &next
+}
+
+// Needs reports whether the standby depends on that snapshot, so that no command may change it. s may be nil.
+func (s *Standby) Needs(snapshot string) bool {
+	return snapshot == ConsistentSnapshot && s.IsStandby() && (s.DirtyInterval != nil || s.Phase == Activating)
 }

@@ -62,6 +62,8 @@ func (s *Set) special(t reflect.Type) *jsonschema.Schema {
 		return &jsonschema.Schema{Type: "string", Format: "date-time"}
 	case t == reflect.TypeFor[[]byte]():
 		return &jsonschema.Schema{Types: []string{"null", "string"}, ContentEncoding: "base64"}
+	case t == reflect.TypeFor[json.RawMessage]():
+		return &jsonschema.Schema{Type: "object"}
 	case t.Kind() == reflect.Pointer:
 		return nil
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[json.Marshaler]()):

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -27,22 +28,52 @@ func piecesOf(advice client.Advice) (pieces []piece) {
 	return append(pieces, piece{Text: rest})
 }
 
-// adviceOfVolume returns v.Next with its steps. In a group, that text is empty if it would repeat a server's advice.
-func adviceOfVolume(v *client.ClusterVolume) client.Advice {
-	return client.Advice{Text: v.Next, Steps: finding.OfVolume(v).Next().Steps}
+// flagInText matches a flag in the text of an error, with the verb that advises it.
+var flagInText = regexp.MustCompile(`(^| )(add )?--([a-z][a-z-]*)`)
+
+// explain words an error for the user of this form. Where the error advises a flag, the result names the form's field
+// instead. A clause is left out if the form has no such field. The advised commands stay as they are.
+func (f *form) explain(err error) client.Advice {
+	if err == nil {
+		return finding.None
+	}
+	steps := finding.StepsOf(err)
+	var kept []string
+	for i, clause := range strings.Split(err.Error(), "; ") {
+		if text, ok := f.withLabels(client.Advice{Text: clause, Steps: steps}); ok {
+			kept = append(kept, text)
+		} else if i == 0 { // it names the cause
+			kept = append(kept, clause)
+		}
+	}
+	return client.Advice{Text: strings.Join(kept, "; "), Steps: steps}
 }
 
-// adviceOfGroup returns g.Next with the steps of the first volume. They have VOLUME for its name where the text has.
-func adviceOfGroup(g *client.VolumeGroup) client.Advice {
-	first := g.Volumes[0]
-	advice := finding.Manual(g.Next)
-	for _, step := range adviceOfVolume(first).Steps {
-		words := slices.Clone(step.Arguments)
-		if len(words) > 0 && !strings.Contains(g.Next, step.String()) {
-			words[0] = strings.Replace(words[0], first.Name, "VOLUME", 1)
-			step = finding.Run(step.Operation, words...).Steps[0]
-		}
-		advice.Steps = append(advice.Steps, step)
+// withLabels replaces the flags outside the clause's steps by the labels of their fields, and reports whether it could.
+func (f *form) withLabels(clause client.Advice) (text string, ok bool) {
+	ok = true
+	for _, p := range piecesOf(clause) {
+		text += p.Command + flagInText.ReplaceAllStringFunc(p.Text, func(found string) string {
+			m := flagInText.FindStringSubmatch(found)
+			words := f.Action.wordsFor(m[3], m[2] != "")
+			ok = ok && words != "" && !strings.Contains(p.Text, "blockrepl ") // the flag may belong to another command
+			return m[1] + words
+		})
 	}
-	return advice
+	return text, ok
+}
+
+// wordsFor returns the words that stand for a flag, or for the advice to add it. It returns "" if the form has no such field.
+func (a *action) wordsFor(flag string, add bool) string {
+	fields := slices.Concat(a.Overrides, a.Fields, a.More)
+	switch i := slices.IndexFunc(fields, func(f field) bool { return f.Name == flag }); {
+	case i < 0:
+		return ""
+	case !add:
+		return "“" + fields[i].Label + "”"
+	case i < len(a.Overrides):
+		return "check “" + fields[i].Label + "”"
+	default:
+		return "set “" + fields[i].Label + "” to"
+	}
 }

@@ -3,6 +3,7 @@ package web
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -57,6 +58,9 @@ func (p *Pages) showArchive(r *http.Request, now *sample) *frame {
 		row := archiveRow{v, v.Volume}
 		if taken[v.Volume] {
 			row.NewName += "-restored"
+		}
+		for n := 2; taken[row.NewName]; n++ {
+			row.NewName = fmt.Sprintf("%s-restored-%d", v.Volume, n)
 		}
 		if filter.MatchName(v.Volume) {
 			rows = append(rows, row)

@@ -2,14 +2,12 @@ package web
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -26,17 +24,25 @@ type auditPage struct {
 	Projects []client.Project
 	Entries  []client.AuditEntry // newest first
 	Missing  []string
+	Error    string // what is wrong with the filters
 	Older    string // the link to the next page, or ""
 }
 
 // showAudit asks the server for each request, and caches nothing.
 func (p *Pages) showAudit(r *http.Request, now *sample) *frame {
 	page := &auditPage{Query: r.URL.Query(), Projects: now.status.Projects}
-	q, err := auditQueryOf(page.Query, time.Now())
+	f := newFrame(r, now, "auditPage", "Audit trail", page)
+	q, zone, err := auditQueryOf(page.Query)
 	if err != nil {
-		return failure(r, now, http.StatusBadRequest, err.Error())
+		page.Error = err.Error()
+		f.status = http.StatusBadRequest
+		return f
 	}
 	filters := q.Values()
+	if !q.Since.IsZero() {
+		filters.Set("since", q.Since.In(zone).Format(time.RFC3339Nano))
+	}
+	filters.Set("zone", zone.String())
 	q.Last = auditRowsMax
 	ctx, cancel := context.WithTimeout(r.Context(), commandWait)
 	defer cancel()
@@ -47,41 +53,21 @@ func (p *Pages) showAudit(r *http.Request, now *sample) *frame {
 	plain.Clean(&trail) // HTML's escapes would keep a character that reverses the direction of the text
 	page.Missing = trail.Missing
 	if len(trail.Entries) == auditRowsMax {
-		filters.Set("until", trail.Entries[0].Time.Format(time.RFC3339Nano))
+		filters.Set("until", trail.Entries[0].Time.In(zone).Format(time.RFC3339Nano))
 		page.Older = "?audit&" + filters.Encode()
 	}
 	page.Entries = slices.Concat(trail.Entries, trail.Unfinished)
 	slices.SortStableFunc(page.Entries, func(a, b client.AuditEntry) int { return b.Time.Compare(a.Time) })
-	return newFrame(r, now, "auditPage", "Audit trail", page)
+	return f
 }
 
-// auditQueryOf returns the query that the page's filters stand for.
-func auditQueryOf(filters url.Values, now time.Time) (q client.AuditQuery, err error) {
+// auditQueryOf returns the query that the page's filters stand for, and the zone of its times.
+func auditQueryOf(filters url.Values) (q client.AuditQuery, zone *time.Location, err error) {
 	get := func(name string) string { return strings.TrimSpace(filters.Get(name)) }
 	q = client.AuditQuery{Volume: get("volume"), Project: get("project"), Actor: get("actor")}
-	if q.Since, err = timeOfFilter(get("since"), now); err != nil {
-		return q, err
+	now, err := viewersNow(filters)
+	if err == nil {
+		q.Since, q.Until, err = client.ParseSpan(get("since"), get("until"), now)
 	}
-	if q.Until, err = timeOfFilter(get("until"), now); err != nil {
-		return q, err
-	}
-	if !q.Until.IsZero() && q.Until.Before(q.Since) {
-		return q, fmt.Errorf("the end %q lies before the beginning %q", get("until"), get("since"))
-	}
-	return q, nil
-}
-
-// timeOfFilter parses an age or a time. The page's script adds the browser's zone to a time, which is otherwise in UTC.
-func timeOfFilter(text string, now time.Time) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	if age, ok := parse.Duration(strings.TrimPrefix(text, "-")); ok {
-		return now.Add(-age.Abs()), nil
-	}
-	at, err := client.ParseTime(text, time.UTC)
-	if err != nil {
-		return at, fmt.Errorf("%.80q: want an age such as 2h, or a time such as 2026-01-31 15:04", text)
-	}
-	return at, nil
+	return q, now.Location(), err
 }

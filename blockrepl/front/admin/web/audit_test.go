@@ -26,7 +26,10 @@ func TestAuditTrailStaysTextAndOffTheMetricsAddress(t *testing.T) {
 		if asked != "last=200&volume=db" {
 			t.Errorf("asked for %q", asked)
 		}
-		wantPage(t, o.send("GET", "?audit&until=x", ""), 400)
+		wantPage(t, o.send("GET", "?audit&until=x", ""), 400, `name="until" value="x"`, "want a time")
+		wantPage(t, o.send("GET", "?audit&since=1999-02-30", ""), 400)
+		wantPage(t, o.send("GET", "?audit&since=1h&zone=Nowhere", ""), 400, "time zone")
+		wantPage(t, o.send("GET", "?audit&since=1999-12-01&until=1999-12-01&zone=Asia/Tokyo", ""), 200, "since=1999-12-01T00%3A00%3A00%2B09%3A00")
 		wantPage(t, o.send("GET", "?audit&since=1h&until=2h", ""), 400)
 		wantPage(t, o.send("GET", "?audit&since=1999-12-01+09:00&until=36h", ""), 200, `name="until" value="36h"`, "since=1999-12-01T09")
 		if !strings.Contains(asked, "since=1999-12-01T09") || !strings.Contains(asked, "until=1999-12-30T12") {

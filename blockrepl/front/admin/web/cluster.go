@@ -28,11 +28,12 @@ func newListing(r *http.Request, now *sample, servers []client.ServerStatus) (l 
 	l.Troubles, l.MoreTroubles = troubles(servers, l.Table.groups)
 	for _, g := range l.Table.groups {
 		for _, v := range g.Volumes {
-			if v.Move != nil && v.Move.State == client.MoveRunning && len(l.Moves) < rowsMax {
+			if v.Move != nil && (v.Move.State == client.MoveRunning || blocksDrain(v.Move)) && len(l.Moves) < rowsMax {
 				l.Moves = append(l.Moves, *v.Move)
 			}
 		}
 	}
+	l.Troubles = append(l.Troubles, blockedDrains(servers, now.status.ClusterVolumes)...)
 	return l, nil
 }
 

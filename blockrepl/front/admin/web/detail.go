@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/url"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -20,7 +22,7 @@ const (
 	// detailWait bounds the wait for the servers' details. The page names the servers that have not answered by then.
 	detailWait = 3 * time.Second
 	// detailsMax bounds the cache. The least recently used entry is dropped.
-	detailsMax = 2 * watchersMax
+	detailsMax = 64
 	// removedEvery is how often the removed copies are listed, which involves every server.
 	removedEvery = 30 * time.Second
 	// archiveWait bounds the wait for the list of backups.
@@ -33,8 +35,8 @@ const (
 type detail struct {
 	at        time.Time
 	members   map[string]*client.VolumeStatus
-	rates     map[connection]*client.Rate
-	snapshots client.BookmarkList
+	rates     map[connection]*overview.Rate
+	snapshots client.VolumeSnapshots
 	events    []client.StateChange
 	removed   []client.KeptVolume
 	jobs      []client.Job
@@ -132,7 +134,7 @@ func (p *Pages) volumeDetail(ctx context.Context, now *sample, v *client.Cluster
 	return p.details.get(ctx, "volume "+v.Name, now.at, func(ctx context.Context, d, last *detail) {
 		var snapshots sync.WaitGroup
 		var err error
-		snapshots.Go(func() { d.snapshots, err = p.api.at(v.Server).Bookmarks(ctx, v.Name) })
+		snapshots.Go(func() { d.snapshots, err = p.api.at(v.Server).Snapshots(ctx, v.Name) })
 		var members []record.ServerID
 		for _, m := range v.Roster {
 			if id, bad := record.ParseServerID(m.Server); bad == nil && !now.away(m.Server) {
@@ -150,7 +152,7 @@ func (p *Pages) volumeDetail(ctx context.Context, now *sample, v *client.Cluster
 			return r, err
 		})
 		snapshots.Wait()
-		if err != nil {
+		if err = cmp.Or(err, d.snapshots.CheckCurrent()); err != nil {
 			d.missing = append(d.missing, "Snapshots are missing: "+err.Error())
 		}
 		var log client.EventLog
@@ -173,13 +175,13 @@ func (p *Pages) volumeDetail(ctx context.Context, now *sample, v *client.Cluster
 
 // clientRates returns the requests per second of each client connection that appears in both the last poll and the
 // next.
-func clientRates(last, next *detail) map[connection]*client.Rate {
+func clientRates(last, next *detail) map[connection]*overview.Rate {
 	took := next.at.Sub(last.at)
 	if took <= 0 || took > 5*pollEvery { // the rate would average over a gap in polling
 		return nil
 	}
 	before := map[connection]client.ClientStatus{}
-	rates := map[connection]*client.Rate{}
+	rates := map[connection]*overview.Rate{}
 	for server, st := range last.members {
 		for _, c := range st.Clients {
 			before[connectionOf(server, &c)] = c
@@ -189,7 +191,7 @@ func clientRates(last, next *detail) map[connection]*client.Rate {
 		for _, c := range st.Clients {
 			key := connectionOf(server, &c)
 			if old, ok := before[key]; ok && c.Reads >= old.Reads && c.Writes >= old.Writes {
-				rates[key] = &client.Rate{Reads: float64(c.Reads-old.Reads) / took.Seconds(), Writes: float64(c.Writes-old.Writes) / took.Seconds()}
+				rates[key] = &overview.Rate{Reads: float64(c.Reads-old.Reads) / took.Seconds(), Writes: float64(c.Writes-old.Writes) / took.Seconds()}
 			}
 		}
 	}

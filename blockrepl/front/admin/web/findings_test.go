@@ -27,7 +27,7 @@ func TestOnlyTheStepsOfAdviceAreOffered(t *testing.T) {
 	}{
 		{"list", "/", func(v *client.ClusterVolume) { finding.SetVolume(v, finding.List{{Text: "it is slow", Next: next}}) }},
 		{"volume", "/?volume=db", func(v *client.ClusterVolume) { finding.SetVolume(v, finding.List{{Text: "it is slow", Next: next}}) }},
-		{"move", "/?volume=db", func(v *client.ClusterVolume) { v.Move = &client.CopyMove{Volume: "db", Next: next.Text, Advice: &next} }},
+		{"move", "/?volume=db", func(v *client.ClusterVolume) { v.Move = &client.CopyMove{Volume: "db", Next: next.Text, Advice: next} }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := withVolume(c.volume)

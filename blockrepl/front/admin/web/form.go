@@ -65,6 +65,9 @@ var (
 	noMajority  = field{Name: "no-majority", Label: "Proceed even if servers do not answer"}
 	disconnect  = field{Name: "disconnect", Label: "Cut off attached clients for good"}
 
+	expireField      = field{"expire", "Keep for", "Such as 12h or 7d. By default it stays until it is removed.", false}
+	maintenanceField = field{"maintenance", "Maintenance", "Such as 4h. The server hands over the volumes that it leads, and its copies are not replaced until then.", false}
+
 	ignoreArchive = field{Name: "ignore-archive", Label: "Activate what the standby has now, without the rest of the archive"}
 )
 
@@ -94,16 +97,16 @@ var actions = map[string]*action{
 		Overrides: []field{noMajority}, plan: planUndelete,
 	},
 	"hold": {
-		Verb: "Hold", right: access.Snapshot, About: "Nothing removes a held snapshot: neither its age nor a full disk.", Subjects: []string{"snapshot", "volume"},
-		plan: planOnSnapshot("hold", client.BookmarkRequest{Existing: true, Hold: true}),
+		Verb: "Hold", right: access.Snapshot, About: "A held snapshot does not expire, and must be released before it can be removed.", Subjects: []string{"snapshot", "volume"},
+		plan: planOnSnapshot("hold", client.SnapshotRequest{Existing: true, Hold: true}),
 	},
 	"release": {
 		Verb: "Release", right: access.Snapshot, About: "The snapshot can expire or be removed again.", Subjects: []string{"snapshot", "volume"},
-		plan: planOnSnapshot("release", client.BookmarkRequest{Existing: true}),
+		plan: planOnSnapshot("release", client.SnapshotRequest{Existing: true}),
 	},
 	"remove-snapshot": {
 		Verb: "Remove", right: access.Snapshot, About: "Removes the snapshot from all servers.", Subjects: []string{"snapshot", "volume"},
-		plan: planOnSnapshot("remove", client.BookmarkRequest{Remove: true, UnlessHeld: true}),
+		plan: planOnSnapshot("remove", client.SnapshotRequest{Remove: true}),
 	},
 	"limit": {
 		Verb: "Limit", right: access.Set, About: "Requests beyond a limit wait. An empty field keeps its value, and off removes the limit.", Subjects: []string{"volume"},
@@ -114,7 +117,7 @@ var actions = map[string]*action{
 		Verb: "Snapshot", right: access.Snapshot, About: "Names the volume's current state. Clients keep writing.", Subjects: []string{"volume"},
 		Fields: []field{
 			{"name", "Name", "Begins with a letter, such as before-upgrade.", true},
-			{"expire", "Keep for", "Such as 12h or 7d. By default it stays until it is removed.", false},
+			expireField,
 		},
 		plan: planSnapshot,
 	},
@@ -143,6 +146,10 @@ var actions = map[string]*action{
 		Fields:    []field{momentField},
 		Overrides: []field{disconnect, ignoreSpace},
 		plan:      planRollback, timeout: 24 * time.Hour,
+	},
+	"admit": {
+		Verb: "Admit", right: access.Attach, About: "Lifts the bar on a client that a takeover or a command has cut off.", Subjects: []string{"client", "volume"},
+		plan: planAdmit,
 	},
 	"restore": {
 		Verb: "Restore", right: access.Restore, About: "Makes a volume from a backup. The backup supplies the options.", Subjects: []string{"source"},
@@ -188,7 +195,7 @@ var actions = map[string]*action{
 	},
 	"cordon": {
 		Verb: "Cordon", right: access.ManageServers, About: "The server gets no new copies, unless a command names the server.", Subjects: []string{"server"},
-		Fields: []field{{"maintenance", "Maintenance", "Such as 4h. The server hands over the volumes that it leads, and its copies are not replaced until then.", false}},
+		Fields: []field{maintenanceField},
 		plan:   planCordon("cordon"),
 	},
 	"uncordon": {
@@ -214,18 +221,15 @@ type form struct {
 	Values      url.Values
 	Volume      *client.ClusterVolume // the volume that the command acts on, or nil
 	Title, Back string
-	Confirm     string   // the name that the user types to confirm a dangerous command: the volume's, or else the cluster's
-	Patterns    []string // the names that the user can give to a new volume; nil if the user can give any name
-	Error       string
+	Confirm     string        // the name that the user types to confirm a dangerous command: the volume's, or else the cluster's
+	Patterns    []string      // the names that the user can give to a new volume; nil if the user can give any name
+	Current     option.Values // the volume's options, if the command changes them
+	Error       client.Advice
 }
 
 // newForm returns the form that values describe, or an error page if its command, volume or server does not exist,
 // or if the user may not run the command.
 func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
-	if values.Get("do") == "bookmark" { // links of release 0.3.0 use this old name for a snapshot
-		values.Set("do", "snapshot")
-		values.Set("expire", values.Get("keep"))
-	}
 	a := actions[values.Get("do")]
 	if a == nil {
 		return nil, failure(r, now, http.StatusNotFound, fmt.Sprintf("There is no command %q.", values.Get("do")))
@@ -272,17 +276,23 @@ func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
 func link(kind, name string) string { return "?" + kind + "=" + url.QueryEscape(name) }
 
 // showForm returns a form, with the error of its dry run if there was one.
-func showForm(r *http.Request, now *sample, values url.Values, refusal error) *frame {
+func (p *Pages) showForm(r *http.Request, now *sample, values url.Values, refusal error) *frame {
 	f, missing := newForm(r, now, values)
 	if missing != nil {
 		return missing
 	}
 	if second, err := strconv.ParseInt(values.Get("second"), 10, 64); err == nil { // from the timeline's slider
-		values.Set("at", time.Unix(second, 0).UTC().Format(time.RFC3339))
+		viewers, _ := viewersNow(values) // the offset makes any zone right
+		values.Set("at", time.Unix(second, 0).In(viewers.Location()).Format(time.RFC3339))
+	}
+	if f.Action.right == access.Set {
+		if st := p.volumeDetail(r.Context(), now, f.Volume).members[f.Volume.Server]; st != nil {
+			f.Current = option.OfStatus(st)
+		}
 	}
 	page := newFrame(r, now, "form", f.Title, f)
 	if refusal != nil {
-		f.Error = refusal.Error()
+		f.Error = f.explain(refusal)
 		page.status = http.StatusUnprocessableEntity
 		return page
 	}

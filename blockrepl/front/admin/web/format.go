@@ -11,10 +11,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 var funcs = template.FuncMap{
+	"adviceOf": overview.NextOf,
 	"bytes":    units.Bytes,
 	"reached":  func(l *client.LimitStatus) string { return units.Limits(l.Reached()) },
 	"options":  optionsOf,
@@ -22,8 +24,6 @@ var funcs = template.FuncMap{
 	"span":     span,
 	"count":    count,
 	"pieces":   piecesOf,
-	"sent":     finding.Sent,
-	"adviceOf": adviceOfVolume,
 	"join":     join,
 	"percent":  percent,
 	"quotas":   func(p client.Project) []client.QuotaUse { return p.Quota.Beside(p.Use) },
@@ -32,6 +32,10 @@ var funcs = template.FuncMap{
 	"milli":    func(n float64) string { return strconv.FormatFloat(n, 'f', 1, 64) + " ms" },
 	"utc":      func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 	"iso":      func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
+
+	"auditPlace":   wording.AuditPlace,
+	"auditSummary": wording.AuditSummary,
+	"cordonText":   wording.CordonText,
 }
 
 // optionsOf returns the name and value of each option that `volume set` changes.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 // Comes from: the links Jobs, Backups and Removed. Does: lists one aspect of the whole cluster. Goes to: lists.html.
@@ -59,7 +60,7 @@ type backupRow struct {
 }
 
 // IsStandby reports whether the volume can be activated without an override.
-func (b backupRow) IsStandby() bool { return b.Standby.StateOrNone().Role() == "standby" }
+func (b backupRow) IsStandby() bool { return wording.StandbyRole(b.Standby.StateOrNone()) == "standby" }
 
 // backupsPage is the list of the volumes' backup states.
 type backupsPage struct {

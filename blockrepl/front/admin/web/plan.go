@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -19,10 +18,10 @@ import (
 
 // plan is a command after its dry run.
 type plan struct {
-	Report   any      // the result of the dry run
-	Refusal  string   // why the dry run shows that the command cannot run, or ""
-	Danger   string   // describes the data that the command destroys; if set, the user must type form.Confirm
-	Warnings []string // about entered values that are probably slips, and how they were read
+	Report   any           // the result of the dry run
+	Refusal  client.Advice // why the dry run shows that the command cannot run, if it does
+	Danger   string        // describes the data that the command destroys; if set, the user must type form.Confirm
+	Warnings []string      // about entered values that are probably slips, and how they were read
 	Command  string
 	Result   string // link to the page that shows the effect
 	run      func(context.Context, progressFunc) (report any, err error)
@@ -38,7 +37,6 @@ type progressFunc = func(client.WorkStatus)
 type input struct {
 	*form
 	api    api
-	self   string   // this server's id
 	target []string // the flags that make a command line reach this server
 	flags  []string
 	err    error
@@ -64,14 +62,6 @@ func (in *input) checked(name string) bool {
 		in.flags = append(in.flags, "--"+name)
 	}
 	return on
-}
-
-// overrides reads two check boxes that each disable one safeguard. If both are checked, it returns force instead of
-// onlyA and onlyB, because the request's Force field means the same, and servers of release 0.3.0 know only Force.
-func (in *input) overrides(a, b field) (onlyA, onlyB, force bool) {
-	onlyA = in.checked(a.Name)
-	onlyB = in.checked(b.Name)
-	return onlyA && !onlyB, onlyB && !onlyA, onlyA && onlyB
 }
 
 // options reads the selected volume options from the form. It also accepts an option's alias, which a link may use.
@@ -103,10 +93,10 @@ func (in *input) newOptions(selected option.Filter, p *plan) option.Values {
 	return values
 }
 
-func (in *input) seconds(name string) int64 {
-	d, ok := units.ParseDays(in.option(name))
-	if !ok {
-		in.fail(fmt.Errorf("%s %q: use hours or days, such as 24h or 7d, or leave it empty", name, in.text(name)))
+func (in *input) seconds(f field) int64 {
+	d, err := units.ParseKept(in.option(f.Name))
+	if err != nil {
+		in.fail(fmt.Errorf("%s %q: %w, or leave it empty", f.Label, in.text(f.Name), err))
 	}
 	return int64(d.Seconds())
 }
@@ -124,36 +114,27 @@ func (in *input) newName() string {
 	name := in.text("name")
 	if !client.ValidName(name) {
 		in.fail(fmt.Errorf("name %q: use 1 to 64 letters, digits, dots, dashes and underscores, and begin with a letter or digit", name))
-	} else if slices.Contains(client.ReservedNames, name) {
-		in.fail(fmt.Errorf("name %q is a word of the command line; choose another", name))
 	}
 	return name
 }
 
-// moment returns the snapshot name or point in time in the form's field "at". A time without a zone is read as UTC,
-// because the page shows UTC when JavaScript is off. With JavaScript the browser sends the zone.
+// moment returns the snapshot name or point in time in the form's field "at".
 func (in *input) moment() string {
 	at := in.text("at")
-	if client.ValidBookmark(at) {
+	if client.ValidSnapshot(at) {
 		return at
 	}
-	m, err := client.ParseMoment(at, time.Now().UTC())
+	now, err := viewersNow(in.Values)
+	in.fail(err)
+	m, err := client.ParseMoment(at, now)
 	in.fail(err)
 	return m.String()
-}
-
-// at returns a client for a command that must run on server.
-func (in *input) at(server string) *client.Client {
-	if server == in.self {
-		server = ""
-	}
-	return in.api.at(in.flag("server", server))
 }
 
 // byUUID returns a client that addresses the form's volume by UUID. The command thus reaches that volume even if
 // another volume takes its name before the operator confirms.
 func (in *input) byUUID() *client.Client {
-	c := in.at("")
+	c := in.api.at("")
 	c.UUID = in.Volume.UUID
 	return c
 }
@@ -180,4 +161,18 @@ func dryRun[Request, Report any](ctx context.Context, in *input, p *plan, send f
 	p.Report = r
 	p.run = func(ctx context.Context, _ progressFunc) (any, error) { return send(ctx, volume, *q) }
 	return r, err
+}
+
+// withLoss runs a dry run. If the server refuses it because of a loss, withLoss sets *accept and repeats it, and the
+// operator must then confirm that loss.
+func (in *input) withLoss(p *plan, accept *bool, dryRun func() error) error {
+	err := dryRun()
+	loss := client.LossOf(err)
+	if loss == "" {
+		return err
+	}
+	*accept = true
+	in.flags = append(in.flags, "--accept-loss")
+	p.Danger = strings.TrimSpace(p.Danger + " This deletes " + loss + ".")
+	return dryRun()
 }

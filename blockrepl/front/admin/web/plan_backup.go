@@ -24,7 +24,7 @@ func planRestore(ctx context.Context, in *input, p *plan) error {
 	q.IgnoreSpace = in.checked(ignoreSpace.Name)
 	p.Command = in.command("backup restore", q.Volume)
 	p.Result = link("volume", q.Volume)
-	c := in.at("")
+	c := in.api.at("")
 	job, err := dryRun(ctx, in, p, forCluster(c.StartRestoreJob), "", &q, &q.DryRun)
 	if err != nil {
 		return err
@@ -36,10 +36,10 @@ func planRestore(ctx context.Context, in *input, p *plan) error {
 	}
 	for _, v := range job.Volumes {
 		if v.Outcome == client.RestorePresent {
-			return errors.New("the cluster has this volume already as " + v.Volume + "; to restore the backup beside it, choose another name")
+			return errors.New("the volume " + v.Volume + " exists, and was made from this backup; to restore the backup beside it, choose another name")
 		}
 	}
-	if err := restoreFailure(&job); err != nil || !client.ValidBookmark(q.At) {
+	if err := restoreFailure(&job); err != nil || !client.ValidSnapshot(q.At) {
 		return err
 	}
 	// The id comes from a link, so it does not show that the user wants the older of two snapshots with that name.
@@ -89,7 +89,7 @@ func planActivate(ctx context.Context, in *input, p *plan) error {
 	p.Command = in.command("backup activate", q.Volumes...)
 	p.Danger = "Nothing stops the clients of the first site. Make sure that they are gone, because what they write from now on never arrives here."
 	activate := func(ctx context.Context, q client.ActivateRequest) (client.ActivateReport, error) {
-		r, err := in.at("").Activate(ctx, q)
+		r, err := in.api.at("").Activate(ctx, q)
 		if err == nil && !(q.DryRun && q.All) { // one standby that cannot be activated must not hold back the others
 			err = activationFailure(&r)
 		}

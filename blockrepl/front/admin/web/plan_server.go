@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -24,12 +25,12 @@ func planDrain(verb string) planner {
 		if in.Action.Subjects[0] == "disk" {
 			q := client.DiskDrainRequest{Server: server, Disk: in.text("disk"), Undo: undo}
 			p.Command = in.command("disk "+verb, server+"/"+q.Disk)
-			_, err = dryRun(ctx, in, p, forCluster(in.at("").DrainDisk), "", &q, &q.DryRun)
+			_, err = dryRun(ctx, in, p, forCluster(in.api.at("").DrainDisk), "", &q, &q.DryRun)
 			return err
 		}
 		q := client.DrainRequest{Server: server, Undo: undo}
 		p.Command = in.command("server "+verb, server)
-		_, err = dryRun(ctx, in, p, forCluster(in.at("").Drain), "", &q, &q.DryRun)
+		_, err = dryRun(ctx, in, p, forCluster(in.api.at("").Drain), "", &q, &q.DryRun)
 		return err
 	}
 }
@@ -40,10 +41,16 @@ func planCordon(verb string) planner {
 		q := client.CordonRequest{Servers: []string{in.text("server")}, Undo: verb == "uncordon"}
 		q.Undrain = q.Undo
 		if !q.Undo {
-			q.MaintenanceSeconds = in.seconds("maintenance")
+			q.MaintenanceSeconds = in.seconds(maintenanceField)
 		}
 		p.Command = in.command("server "+verb, q.Servers...)
-		_, err := dryRun(ctx, in, p, forCluster(in.at("").Cordon), "", &q, &q.DryRun)
+		_, err := dryRun(ctx, in, p, forCluster(in.api.at("").Cordon), "", &q, &q.DryRun)
 		return err
 	}
+}
+
+// BlockedMoves returns the moves that the dry run of a drain has found to be impossible.
+func (p *plan) BlockedMoves() []client.CopyMove {
+	r, _ := p.Report.(client.MoveReport)
+	return slices.DeleteFunc(slices.Clone(r.Moves), func(m client.CopyMove) bool { return m.State != client.MoveBlocked })
 }

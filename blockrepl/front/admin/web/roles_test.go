@@ -44,7 +44,7 @@ func TestEachRoleGetsOnlyItsButtons(t *testing.T) {
 		o.status.ClusterVolumes[0].Roster = []client.MemberStatus{{Server: "a", InSync: true}}
 		o.status.ClusterVolumes[0].Master = "c"
 		o.answering(map[string]any{
-			"bookmarks": client.BookmarkList{Bookmarks: []client.Bookmark{{Name: "monday"}}},
+			"bookmarks": client.VolumeSnapshots{Snapshots: []client.Snapshot{{Name: "monday"}}},
 			"status":    client.Status{Volumes: []client.VolumeStatus{{Name: "fine"}}},
 		})
 		o.atWorkstation(atAdmin)
@@ -180,7 +180,7 @@ func CommandsOfForms(t *testing.T, visit func(do string, right access.Action, r 
 		asOperator(t, func(t *testing.T, o *operator) {
 			sent := 0
 			o.api = func(r *http.Request) any {
-				if r.Method == http.MethodPost {
+				if r.Method != http.MethodGet {
 					sent++
 					visit(do, a.right, r)
 				}

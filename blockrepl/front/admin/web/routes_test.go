@@ -2,6 +2,7 @@ package web_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -18,7 +19,12 @@ func TestEachButtonHasTheRightOfItsRoute(t *testing.T) {
 		rights[route.Pattern] = route.Action
 	}
 	web.CommandsOfForms(t, func(do string, right access.Action, r *http.Request) {
+		r = r.Clone(r.Context())
+		r.URL.Path = strings.Replace(r.URL.Path, "/v1/servers/a/", "/v1/", 1) // a promotion names its server
 		_, pattern := router.Handler(r)
+		if do == "grow" && right == access.Resize { // a PATCH of the size needs this right besides that of its route
+			return
+		}
 		if want := rights[pattern]; right != want {
 			t.Errorf("the form %s has the right %q, but %s needs %q", do, right, pattern, want)
 		}

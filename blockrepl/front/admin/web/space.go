@@ -41,7 +41,7 @@ func (r spaceRow) Segments() (list []segment) {
 	for _, part := range []struct {
 		class string
 		bytes int64
-	}{{"images", r.ImageBytes}, {"snapshots", r.BookmarkBytes}, {"journals", r.JournalBytes}, {"removed", r.RemovedBytes}, {"other", r.OtherBytes}} {
+	}{{"images", r.ImageBytes}, {"snapshots", r.SnapshotBytes}, {"journals", r.JournalBytes}, {"removed", r.RemovedBytes}, {"other", r.OtherBytes}} {
 		if part.bytes > 0 {
 			list = append(list, segment{part.class, part.class + ": " + units.Bytes(part.bytes), percent(x, r.SizeBytes), percent(part.bytes, r.SizeBytes)})
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // withVolume returns a cluster of one server and the healthy volume db.
@@ -19,13 +20,10 @@ func withVolume(edit func(*client.ClusterVolume)) *fakeCluster {
 
 // The heading said "healthy" while `status` ended with 4.
 func TestHeadingHasTheVerdictOfStatus(t *testing.T) {
-	for want, edit := range map[string]func(*client.ClusterVolume){
-		"another cluster has taken over": func(v *client.ClusterVolume) { v.Standby = &client.StandbyStatus{State: client.StandbySuperseded} },
-		"a standby is late": func(v *client.ClusterVolume) {
-			v.Standby = &client.StandbyStatus{State: client.StandbyFollowing, Late: true}
-		},
-		"the archive is late": func(v *client.ClusterVolume) { v.ArchiveLate = true },
+	for want, kind := range map[string]client.FindingKind{
+		"another cluster has taken over": finding.Superseded, "a standby is late": finding.LateStandby, "the archive is late": finding.LateArchive,
 	} {
+		edit := func(v *client.ClusterVolume) { *v = found(*v, kind, "it is so", finding.None) }
 		wantPage(t, get(New(withVolume(edit)), "/"), 200, `<span class="state failed">needs you</span></h1>`, want)
 	}
 	lacking := withVolume(func(*client.ClusterVolume) {})
@@ -49,7 +47,7 @@ func TestStandbyIsMarkedAndOffersNoButtonThatIsRefused(t *testing.T) {
 		})
 		f.api = func(r *http.Request) any {
 			if path.Base(r.URL.Path) == "bookmarks" {
-				return client.BookmarkList{Bookmarks: []client.Bookmark{{Name: "monday", Followed: state == client.StandbyFollowing}}}
+				return client.VolumeSnapshots{Snapshots: []client.Snapshot{{Name: "monday", Followed: state == client.StandbyFollowing}}}
 			}
 			return struct{}{}
 		}

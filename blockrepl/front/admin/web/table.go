@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 const (
@@ -23,7 +25,7 @@ const (
 // row is a volume in a table.
 type row struct {
 	*client.ClusterVolume
-	Rate *client.Rate // the volume's current traffic; nil if it is not known yet
+	Rate *overview.Rate // the volume's current traffic; nil if it is not known yet
 	now  *sample
 	rank int // position when sorted by state; the worst volume has 0
 }
@@ -38,7 +40,7 @@ func newRow(now *sample, v *client.ClusterVolume) *row {
 
 // Role returns "standby" for a volume that follows another cluster's backups, "superseded" for a volume whose standby
 // was activated elsewhere, and "" for an ordinary volume.
-func (r *row) Role() string { return r.Standby.StateOrNone().Role() }
+func (r *row) Role() string { return wording.StandbyRole(r.Standby.StateOrNone()) }
 
 // IsStandby reports whether the volume is a standby, and so refuses the commands that would change its content or size.
 func (r *row) IsStandby() bool { return r.Role() == "standby" }
@@ -97,9 +99,10 @@ type column struct {
 var columns = []column{
 	{"name", "Volume", nil}, {"project", "Project", nil}, {"state", "State", nil}, {"", "Servers", nil},
 	{"size", "Size", func(r *row) float64 { return float64(r.SizeBytes) }},
+	{"used", "Used", func(r *row) float64 { return float64(*cmp.Or(r.UsedBytes(), new(int64))) }},
 	{"clients", "Connections", func(r *row) float64 { return float64(r.Clients()) }},
-	{"writes", "Writes/s", func(r *row) float64 { return cmp.Or(r.Rate, &client.Rate{}).Writes }},
-	{"reads", "Reads/s", func(r *row) float64 { return cmp.Or(r.Rate, &client.Rate{}).Reads }},
+	{"writes", "Writes/s", func(r *row) float64 { return cmp.Or(r.Rate, &overview.Rate{}).Writes }},
+	{"reads", "Reads/s", func(r *row) float64 { return cmp.Or(r.Rate, &overview.Rate{}).Reads }},
 	{"latency", "Latency", func(r *row) float64 { return cmp.Or(r.Slowest, &client.ServerWait{}).MedianMilli }},
 }
 
@@ -123,7 +126,7 @@ type table struct {
 	First, Last, Total int    // this page shows rows First to Last of Total, counted from 1
 	Folded             int    // healthy volumes that are only counted, and not included in Total
 	Previous, Next     string // links to the neighbouring pages, or ""
-	groups             []client.VolumeGroup
+	groups             []overview.VolumeGroup
 }
 
 // newTable builds the table of volumes. The URL parameters "on" (or "server"), "state", "name" and "project" filter
@@ -136,7 +139,7 @@ func newTable(now *sample, q url.Values) (*table, error) {
 	key, descending := strings.CutPrefix(cmp.Or(q.Get("sort"), "state"), "-")
 	by := slices.IndexFunc(columns, func(c column) bool { return c.Key == key })
 	if by < 0 || key == "" {
-		return nil, fmt.Errorf("sort %q: want name, project, state, size, clients, writes, reads or latency", key)
+		return nil, fmt.Errorf("sort %q: want name, project, state, size, used, clients, writes, reads or latency", key)
 	}
 	page, err := strconv.Atoi(cmp.Or(q.Get("page"), "1"))
 	if err != nil || page < 1 {
@@ -145,7 +148,7 @@ func newTable(now *sample, q url.Values) (*table, error) {
 	selected := now.status.Select(filter)
 	project := q.Get("project")
 	selected.ClusterVolumes = slices.DeleteFunc(selected.ClusterVolumes, func(v client.ClusterVolume) bool { return project != "" && v.Project != project })
-	t := &table{Query: q, Projects: now.status.Projects, groups: selected.Groups(false)}
+	t := &table{Query: q, Projects: now.status.Projects, groups: overview.Groups(&selected, false)}
 	fold := filter == (client.Filter{}) && project == "" && q.Get("sort") == ""
 	for _, g := range t.groups {
 		if fold && g.Reason == "" && g.Volumes[0].State == client.StateHealthy && len(g.Volumes) > foldAbove {

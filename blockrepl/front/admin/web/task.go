@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // Comes from: plan.go. Does: stores a plan under a random id, and runs it at most once when the operator
@@ -41,7 +42,7 @@ type task struct {
 	Started, Running bool
 	Work             *client.WorkStatus
 	Report           any
-	Error            string
+	Error            client.Advice
 }
 
 // tasks stores the tasks. The zero value is ready to use.
@@ -87,7 +88,7 @@ func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal
 	switch v := t.Form.Volume; {
 	case t.Started:
 		return false, ""
-	case t.Plan.Refusal != "":
+	case t.Plan.Refusal.Text != "":
 		return false, "The preview showed that this command cannot run."
 	case time.Since(t.made) > previewLife, v != nil && replaced(v):
 		return false, "This preview is out of date. Choose Edit to repeat it."
@@ -129,26 +130,24 @@ func (p *Pages) runTask(ctx context.Context, t *task) {
 	p.details.forget()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t.Running, t.Report, t.Error = false, report, failureText(err)
+	t.Running, t.Report, t.Error = false, report, t.Form.explain(withOutcome(err))
 	s.running--
 	close(t.done)
 }
 
-// failureText adds advice to the errors that leave a command half done or in doubt.
-func failureText(err error) string {
+// withOutcome adds advice to the errors that leave a command half done or in doubt.
+func withOutcome(err error) error {
 	half, partial := errors.AsType[*client.CloneError](err)
 	lost, unanswered := errors.AsType[*client.NoAnswerError](err)
 	switch {
-	case err == nil:
-		return ""
 	case partial:
-		return fmt.Sprintf("%v; repeat the command to resume, or abandon the clone: blockrepl volume remove %s", err, half.Partial)
+		return finding.Errorf("%w; repeat the command to resume, or abandon the clone: %v", err, finding.Run("volume remove", half.Partial))
 	case errors.Is(err, context.DeadlineExceeded):
-		return "The server did not answer in time. The command may still take effect."
+		return errors.New("the server did not answer in time; the command may still take effect")
 	case unanswered && lost.OutcomeUnknown():
-		return err.Error() + "; the command may still take effect"
+		return fmt.Errorf("%w; the command may still take effect", err)
 	}
-	return err.Error()
+	return err
 }
 
 // preview runs the dry run of a form. It returns the new task's id, or an error page.
@@ -163,8 +162,8 @@ func (p *Pages) preview(r *http.Request, now *sample) (string, *frame) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandWait)
 	defer cancel()
 	planned := &plan{Result: f.Back}
-	if err := f.Action.plan(ctx, &input{form: f, api: p.api, self: now.status.Server, target: p.targetFlags(r)}, planned); err != nil {
-		return "", showForm(r, now, r.PostForm, err)
+	if err := f.Action.plan(ctx, &input{form: f, api: p.api, target: p.targetFlags(r)}, planned); err != nil {
+		return "", p.showForm(r, now, r.PostForm, err)
 	}
 	return p.tasks.add(f, planned), nil
 }
@@ -205,7 +204,7 @@ func (p *Pages) showTask(r *http.Request, now *sample, refusal string) *frame {
 	f := newFrame(r, now, "task", t.Form.Title, &t)
 	f.Live = t.Running
 	if refusal != "" {
-		t.Error = refusal + " Nothing was changed."
+		t.Error = finding.Manual(refusal + " Nothing was changed.")
 		f.status = http.StatusUnprocessableEntity
 	}
 	return f

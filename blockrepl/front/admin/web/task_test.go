@@ -1,12 +1,15 @@
 package web
 
 import (
+	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -40,18 +43,35 @@ func asOperator(t *testing.T, test func(t *testing.T, o *operator)) {
 				return nil
 			}
 			body, _ := io.ReadAll(r.Body)
-			if strings.Contains(string(body), `"dry_run":true`) {
-				return o.report
+			if strings.Contains(string(body), `"dry_run":true`) || r.URL.Query().Has("dry_run") {
+				return answerWith(o.report)
+			}
+			if r.Method != http.MethodPost { // a resource has a part of the request in its path and its query
+				r.URL.RawQuery = regexp.MustCompile(`&?uuid=[^&]*`).ReplaceAllString(r.URL.RawQuery, "")
+				body = bytes.TrimSpace(fmt.Appendf(nil, "%s %s %s", r.Method, r.URL.RequestURI(), body))
 			}
 			o.mu.Lock()
 			o.ran = append(o.ran, string(body))
 			o.mu.Unlock()
 			time.Sleep(o.delay)
-			return o.result
+			return answerWith(o.result)
 		}
 		o.pages = New(o.fakeCluster)
 		test(t, o)
 	})
+}
+
+// answerWith returns the answer in which a server sends a report.
+func answerWith(report any) any {
+	switch r := report.(type) {
+	case client.RollbackReport:
+		return client.VolumeJob{Done: true, Rollback: &r}
+	case client.CreateReport:
+		return client.VolumeResource{Created: &r}
+	case client.SnapshotReport:
+		return r.Snapshot
+	}
+	return report
 }
 
 // send makes a request that the browser abandons as soon as it has the response.
@@ -84,7 +104,7 @@ func (o *operator) wantRan(bodies ...string) {
 	}
 }
 
-const snapshotForm = "do=bookmark&volume=fine&name=monday"
+const snapshotForm = "do=snapshot&volume=fine&name=monday"
 
 func TestOnlyTheOperatorsOwnFormRunsACommand(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
@@ -114,20 +134,20 @@ func TestOnlyTheOperatorsOwnFormRunsACommand(t *testing.T) {
 		for range 2 {
 			wantPage(t, o.send("POST", task, "name=other", host("[::1]:10811")), 303)
 		}
-		o.wantRan(`{"name":"monday"}`)
+		o.wantRan(`PUT /v1/volumes/fine/snapshots/monday {}`)
 	})
 }
 
 func TestRollbackNeedsTheNameAndKeepsThePreviewedMoment(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
-		o.report = client.RollbackReport{To: client.Bookmark{Name: "41", Seq: 41}, Attached: []string{evil}, Short: map[string]int64{"a": 1024}}
+		o.report = client.RollbackReport{To: client.Snapshot{Name: "41", Seq: 41}, Attached: []string{evil}, Short: map[string]int64{"a": 1024}}
 		const form = "do=rollback&volume=fine&at=-15m"
 		wantPage(t, o.send("POST", o.preview(form), "confirm=fine"), 422, "Clients are attached", "only 1 KiB", "!<img", `!id="run"`)
 		task := o.preview(form + "&disconnect=on")
 		wantPage(t, o.send("POST", task, "confirm=other"), 422, "blockrepl snapshot rollback fine@41 --disconnect --admin &#39;unix:/run/a b.sock&#39;")
 		o.wantRan()
 		o.send("POST", task, "confirm=fine")
-		o.wantRan(`{"to":"41","dry_run":false,"force":false,"disconnect":true,"to_seq":41}`)
+		o.wantRan(`{"to":"41","dry_run":false,"disconnect":true,"to_seq":41}`)
 	})
 }
 
@@ -145,18 +165,17 @@ func TestScheduleNamesTheSnapshotsThatItRemoves(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
 		commands := o.api
 		o.api = func(r *http.Request) any {
-			if strings.HasSuffix(r.URL.Path, "/bookmarks") {
-				return client.BookmarkList{Bookmarks: []client.Bookmark{
-					{Name: "daily.20260101-000000", Seq: 1, Time: time.Now().AddDate(0, 0, -1)}, {Name: "daily.20260102-000000", Seq: 2, Time: time.Now()}}}
+			if r.Method == http.MethodPatch && !r.URL.Query().Has("accept_loss") {
+				return &client.CommandError{Text: "refused", Code: client.CodeRefused, Loss: "the scheduled snapshot daily.20260101-000000"}
 			}
 			return commands(r)
 		}
-		o.result = client.SetReport{Volume: "fine", Settings: &client.Settings{Bookmarks: "daily:1"}}
+		o.result = client.SetReport{Volume: "fine", Settings: &client.Settings{Snapshots: "daily:1"}}
 		wantPage(t, o.send("POST", "", "do=schedule&volume=fine&bookmarks=yearly:1"), 422, "is not a period")
 		task := o.preview("do=schedule&volume=fine&bookmarks=daily:1")
 		wantPage(t, o.send("POST", task, ""), 422, "daily.20260101-000000", "blockrepl volume set fine ", "snapshots=daily:1")
 		o.send("POST", task, "confirm=fine")
-		o.wantRan(`{"on_degraded":"","keep_bytes":0,"bookmarks":"daily:1"}`)
+		o.wantRan(`PATCH /v1/volumes/fine?accept_loss {"bookmarks":"daily:1"}`)
 		wantPage(t, o.send("GET", task, ""), 200, "has <code>snapshots daily:1</code> now")
 	})
 }
@@ -172,7 +191,7 @@ func TestFormsOfferEveryOptionAndWarnOfSlips(t *testing.T) {
 		task := o.preview("do=create&name=new&size=1G&iops=2k&scrub_every=1m&history=1w&shared=yes&label=")
 		wantPage(t, o.send("GET", task, ""), 200, "scrub_every=1m is read as 1 minute", "--history 7d --scrub-every 1m --iops 2000 --shared ")
 		o.send("POST", task, "")
-		o.wantRan(`{"size_bytes":1073741824,"history_seconds":604800,"shared":true,"iops":2000,"scrub_every_seconds":60}`)
+		o.wantRan(`PUT /v1/volumes/new {"size_bytes":1073741824,"history_seconds":604800,"shared":true,"iops":2000,"scrub_every_seconds":60}`)
 		wantPage(t, o.send("POST", "", "do=set&volume=fine&iops="), 422, "at least one option")
 	})
 }
@@ -216,13 +235,12 @@ func TestBadInputReturnsToTheForm(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
 		o.report = &client.CommandError{Text: `json: unknown field "dry_run"`, Code: client.CodeBadRequest}
 		for form, want := range map[string]string{
-			"do=create&name=list&size=1G":       "word of the command line",
 			"do=create&name=--force&size=1G":    "begin with a letter",
 			"do=create&name=v&size=512":         "want 1 MiB to 64 TiB",
 			"do=create&name=v&size=1G&copies=0": "want a number",
 			"do=grow&volume=fine&size=%2B1G":    "type the whole size",
 			"do=rollback&volume=fine":           "want the name of a snapshot",
-			snapshotForm + "&keep=long":         `value="long"`,
+			snapshotForm + "&expire=long":       `value="long"`,
 			snapshotForm:                        "older version",
 		} {
 			wantPage(t, o.send("POST", "", form), 422, want)
@@ -236,6 +254,27 @@ func TestBadInputReturnsToTheForm(t *testing.T) {
 	})
 }
 
+func TestRefusalNamesFieldsInPlaceOfFlags(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		release := client.AdviceStep{Operation: "snapshot release", Arguments: []string{"fine@monday"}}
+		o.report = &client.CommandError{Code: client.CodeRefused, Steps: &[]client.AdviceStep{release}, Text: "refused: busy; type: " + release.String() +
+			"; or add --disconnect; or add --raw; add --at 7 for an older state; or type blockrepl volume remove fine --disconnect"}
+		wantPage(t, o.send("POST", "", "do=rollback&volume=fine&at=monday"), 422, "! --",
+			"refused: busy; type: <code>blockrepl snapshot release fine@monday</code><button",
+			"; or check “Cut off attached clients for good”; set “Snapshot or moment” to 7 for an older state</p>")
+	})
+}
+
+func TestTypedMomentIsInTheViewersZone(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		const form = "do=restore&source=u1&name=old&zone=Europe/Berlin&at="
+		o.report = client.RestoreJob{}
+		wantPage(t, o.send("GET", o.preview(form+"1999-12-01T15:04"), ""), 200, "--at 1999-12-01T14:04:00Z")
+		wantPage(t, o.send("POST", "", form+"1999-10-31T02:30"), 422, "comes twice")
+		wantPage(t, o.send("POST", "", form+"1999-02-30T15:04"), 422, `value="1999-02-30T15:04"`)
+	})
+}
+
 func TestDisplayedCommandIsQuotedForTheShell(t *testing.T) {
 	args := []string{"-c", "", "a b", "it's", `"$HOME"`, "`echo x`", "*", "~", "a;b", "{a,b}", `\`, "#", "vol0@41"}
 	line := (&input{target: []string{"--admin", "[::1]:10811"}}).command("server drain", args...)
@@ -246,20 +285,21 @@ func TestDisplayedCommandIsQuotedForTheShell(t *testing.T) {
 }
 
 func TestEachButtonShowsItsCommandAndSendsItsRequest(t *testing.T) {
-	held := client.BookmarkReport{Bookmark: client.Bookmark{Name: "monday"}}
+	held := client.SnapshotReport{Snapshot: client.Snapshot{Name: "monday"}}
 	cordoned := client.CordonReport{Servers: []client.ServerCordon{{Server: "c"}}}
 	for _, c := range []struct {
 		form, command, body string
 		report              any
 		dangerous           bool
 	}{
-		{"do=remove&volume=fine&disconnect=on", "volume remove fine --disconnect", `{"disconnect":true}`, client.RemoveReport{KeptSeconds: 60}, true},
-		{"do=grow&volume=fine&size=1G&ignore-space=on&no-majority=on", "volume resize fine 1G --ignore-space --no-majority", `{"size_bytes":1073741824,"force":true}`, client.ResizeReport{}, false},
+		{"do=remove&volume=fine&disconnect=on", "volume remove fine --disconnect", `DELETE /v1/volumes/fine?disconnect`, client.RemoveReport{KeptSeconds: 60}, true},
+		{"do=grow&volume=fine&size=1G&ignore-space=on&no-majority=on", "volume resize fine 1G --ignore-space --no-majority", `PATCH /v1/volumes/fine?ignore_space&no_majority {"size_bytes":1073741824}`, client.ResizeReport{}, false},
+		{"do=admit&volume=fine&client=vm1", "volume admit fine vm1", `{"client":"vm1"}`, client.AdmitReport{WasBarred: true}, true},
 		{"do=undelete&removed=old.1234", "volume undelete old.1234", `{}`, client.RestoreReport{Volume: "old"}, false},
-		{"do=hold&volume=fine&snapshot=monday", "snapshot hold fine@monday", `{"name":"monday","hold":true,"existing":true}`, held, false},
-		{"do=release&volume=fine&snapshot=monday", "snapshot release fine@monday", `{"name":"monday","existing":true}`, held, false},
-		{"do=remove-snapshot&volume=fine&snapshot=monday", "snapshot remove fine@monday", `{"name":"monday","remove":true,"unless_held":true}`, held, true},
-		{"do=limit&volume=fine&iops=2k", "volume set fine iops=2000", `{"on_degraded":"","keep_bytes":0,"iops":2000}`, client.SetReport{}, false},
+		{"do=hold&volume=fine&snapshot=monday", "snapshot hold fine@monday", `PATCH /v1/volumes/fine/snapshots/monday {"held":true}`, held, false},
+		{"do=release&volume=fine&snapshot=monday", "snapshot release fine@monday", `PATCH /v1/volumes/fine/snapshots/monday {"held":false}`, held, false},
+		{"do=remove-snapshot&volume=fine&snapshot=monday", "snapshot remove fine@monday", `DELETE /v1/volumes/fine/snapshots/monday`, held, true},
+		{"do=limit&volume=fine&iops=2k", "volume set fine iops=2000", `PATCH /v1/volumes/fine {"iops":2000}`, client.SetReport{}, false},
 		{"do=drain-disk&server=c&disk=ssd", "disk drain c/ssd --no-wait", `{"server":"c","disk":"ssd"}`, client.MoveReport{}, false},
 		{"do=undrain-disk&server=c&disk=ssd", "disk undrain c/ssd", `{"server":"c","disk":"ssd","undo":true}`, client.MoveReport{}, false},
 		{"do=undrain&server=c", "server undrain c", `{"server":"c","undo":true}`, client.MoveReport{}, false},

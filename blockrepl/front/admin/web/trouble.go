@@ -7,7 +7,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
 
 const (
@@ -44,10 +46,10 @@ func (t *trouble) More() int { return max(0, len(t.Names)-namesMax) }
 // troubles returns one entry per cause, and the number of volumes whose entries did not fit. Servers come
 // first, since they cause the problems of volumes. A volume that blocks writes is never folded into its
 // server's entry, because it needs a command of its own.
-func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list []*trouble, more int) {
+func troubles(servers []client.ServerStatus, groups []overview.VolumeGroup) (list []*trouble, more int) {
 	var away, ailing []*trouble
 	for _, s := range servers {
-		t := &trouble{Of: "server", Names: []string{s.Server}, Kind: client.StateDegraded, What: "needs a look", Why: s.Reason, Next: finding.OfServer(&s).AllAdvice()}
+		t := &trouble{Of: "server", Names: []string{s.Server}, Kind: client.StateDegraded, What: "needs a look", Why: s.Reason, Next: concern.OfServer(&s).AllAdvice()}
 		if !s.Runs() {
 			away = append(away, t)
 			t.Kind = client.StateFailed
@@ -61,12 +63,12 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 	var volumes []*trouble
 	for _, g := range groups {
 		first := g.Volumes[0]
-		t := &trouble{Of: "volume", Why: g.Reason, Next: adviceOfGroup(&g)}
+		t := &trouble{Of: "volume", Why: g.Reason, Next: g.Next}
 		t.Kind, t.What = toneOf(first)
 		for _, v := range g.Volumes {
 			t.Names = append(t.Names, v.Name)
 		}
-		if g.Cause != "" && g.Next == "" && !slices.ContainsFunc(servers, func(s client.ServerStatus) bool { return s.Server == g.Cause }) {
+		if g.Cause != "" && g.Next.Text == "" && !slices.ContainsFunc(servers, func(s client.ServerStatus) bool { return s.Server == g.Cause }) {
 			t.Why += "; the page of server " + g.Cause + " says why"
 		}
 		switch cause := causeOf(&g, away, ailing); {
@@ -78,7 +80,7 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 			}
 		case len(volumes) < troublesMax:
 			volumes = append(volumes, t)
-			if g.Next != first.Next { // the group's advice has a placeholder instead of a volume's name
+			if g.Next.Text != first.Next { // the group's advice has a placeholder instead of a volume's name
 				t.Parts = eachVolume(g.Volumes)
 			}
 		default:
@@ -89,10 +91,31 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 	return slices.Concat(entriesOf(concern.OfCertificates(servers)), away, ailing, volumes), more
 }
 
+func blocksDrain(m *client.CopyMove) bool {
+	return m != nil && m.State == client.MoveBlocked && m.Cause == roster.Drain.String()
+}
+
+// blockedDrains returns an entry for each of the servers whose drain, or that of a disk, cannot finish.
+func blockedDrains(servers []client.ServerStatus, volumes []client.ClusterVolume) (list []*trouble) {
+	blocked := map[string][]*client.CopyMove{}
+	for i := range volumes {
+		if m := volumes[i].Move; blocksDrain(m) {
+			blocked[m.From] = append(blocked[m.From], m)
+		}
+	}
+	for _, s := range servers {
+		if moves := blocked[s.Server]; len(moves) > 0 {
+			list = append(list, &trouble{Of: "server", Names: []string{s.Server}, Kind: client.StateDegraded, What: "drain is blocked",
+				Why: fmt.Sprintf("%s cannot move; %s: %s", count(len(moves), "volume"), moves[0].Volume, moves[0].Reason), Next: moves[0].Advice})
+		}
+	}
+	return foldServers(list)
+}
+
 // toneOf returns the colour and the label of a volume's entry. A volume whose copies are healthy may still need the
 // operator.
 func toneOf(v *client.ClusterVolume) (tone client.VolumeState, what string) {
-	switch found := concern.OfVolume(v); {
+	switch found := finding.List(v.Findings); {
 	case v.State != client.StateHealthy || !concern.NeedsOperator(found):
 		return v.State, string(v.State)
 	case found.Has(finding.Superseded):
@@ -113,28 +136,6 @@ func clusterTroubles(found finding.List) []*trouble {
 		entriesOf(found.Only(finding.Unhealable)))
 }
 
-// findingLabels has the labels of the findings that get an entry of their own.
-var findingLabels = map[client.FindingKind]string{
-	finding.ExpiredCertificate:  "certificate ended",
-	finding.DueCertificate:      "certificate ends",
-	finding.ExpiringCertificate: "certificate ends",
-	finding.OldClients:          "clients use the old CA",
-	finding.UnservedShare:       "share not served",
-	finding.ContestedShare:      "address conflict",
-	finding.OutdatedShare:       "share outdated",
-	finding.LoneGateway:         "one gateway",
-	finding.FullShare:           "share full",
-	finding.FillingShare:        "share nearly full",
-	finding.ShareTrouble:        "gateway warns",
-	finding.StoppedShare:        "share stopped",
-	finding.UnmetArchiveSetting: "backups at risk",
-	finding.DifferentArchive:    "archive differs",
-	finding.MissingStandby:      "no standby",
-	finding.Incomplete:          "volumes unknown",
-	finding.OverQuota:           "over quota",
-	finding.Unhealable:          "may not heal",
-}
-
 // severityTones has the colour of each severity.
 var severityTones = map[client.Severity]client.VolumeState{
 	client.SeverityHint:     client.StateHealthy,
@@ -147,7 +148,7 @@ var severityTones = map[client.Severity]client.VolumeState{
 // entriesOf returns an entry for each of the first troublesMax findings.
 func entriesOf(found finding.List) (list []*trouble) {
 	for _, f := range found[:min(len(found), troublesMax)] {
-		t := &trouble{Of: string(f.Subject.Type), Names: f.Subject.Names, Kind: severityTones[f.Severity], What: findingLabels[f.Kind], Why: f.Text, Next: f.Next}
+		t := &trouble{Of: string(f.Subject.Type), Names: f.Subject.Names, Kind: severityTones[f.Severity], What: finding.Describe(f.Kind).Label, Why: f.Text, Next: f.Next}
 		if f.Subject.Type != client.SubjectServer && f.Subject.Type != client.SubjectVolume { // it has no page to link to
 			t.Of = strings.ReplaceAll(t.Of, "-", " ") + " " + strings.Join(t.Names, ", ")
 			t.Names = nil
@@ -162,7 +163,7 @@ func entriesOf(found finding.List) (list []*trouble) {
 func eachVolume(volumes []*client.ClusterVolume) (list []*trouble) {
 	for _, v := range volumes[:min(len(volumes), troublesMax)] {
 		tone, what := toneOf(v)
-		list = append(list, &trouble{Of: "volume", Names: []string{v.Name}, Kind: tone, What: what, Next: adviceOfVolume(v)})
+		list = append(list, &trouble{Of: "volume", Names: []string{v.Name}, Kind: tone, What: what, Next: overview.NextOf(v)})
 	}
 	return list
 }
@@ -182,7 +183,7 @@ func foldServers(list []*trouble) []*trouble {
 }
 
 // causeOf returns the entry of the server whose absence or failed disk leaves a group of volumes degraded, or nil.
-func causeOf(g *client.VolumeGroup, away, ailing []*trouble) *trouble {
+func causeOf(g *overview.VolumeGroup, away, ailing []*trouble) *trouble {
 	v := g.Volumes[0]
 	for _, t := range away {
 		lacks := func(m client.MemberStatus) bool { return !m.InSync && slices.Contains(t.Names, m.Server) }
@@ -191,7 +192,7 @@ func causeOf(g *client.VolumeGroup, away, ailing []*trouble) *trouble {
 		}
 	}
 	for _, t := range ailing {
-		if v.State == client.StateDegraded && g.Next == "" && slices.Contains(t.Names, g.Cause) {
+		if v.State == client.StateDegraded && g.Next.Text == "" && slices.Contains(t.Names, g.Cause) {
 			return t
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 )
 
 // volumePage is the page of one volume.
@@ -18,7 +19,7 @@ type volumePage struct {
 	Members     []memberRow
 	Clients     []attached
 	Timeline    *timeline
-	Snapshots   []client.Bookmark // without automatic ones, newest first
+	Snapshots   []client.Snapshot // without automatic ones, newest first
 	Archive     *client.ArchiveStatus
 	Archiver    string
 	Moves       []client.CopyMove
@@ -44,7 +45,7 @@ type memberRow struct {
 type attached struct {
 	client.ClientStatus
 	Server string
-	Rate   *client.Rate
+	Rate   *overview.Rate
 }
 
 func noVolume(r *http.Request, now *sample, name string) *frame {
@@ -67,7 +68,7 @@ func (p *Pages) showVolume(r *http.Request, now *sample, name string) *frame {
 	for _, b := range page.Volume.Badges() {
 		page.addMember(b, &d)
 	}
-	page.Snapshots = slices.DeleteFunc(slices.Clone(d.snapshots.Bookmarks), func(b client.Bookmark) bool { return b.Automatic })
+	page.Snapshots = slices.DeleteFunc(slices.Clone(d.snapshots.Snapshots), func(b client.Snapshot) bool { return b.Automatic })
 	slices.Reverse(page.Snapshots)
 	page.Removed = slices.DeleteFunc(slices.Clone(removed.removed), func(k client.KeptVolume) bool { return k.UUID != v.UUID })
 	for _, q := range v.Quarantines {
@@ -115,15 +116,15 @@ func (p *volumePage) addMember(b badge, d *detail) {
 type timeline struct {
 	From, To  time.Time
 	Exact     time.Time // every moment since this time can be opened on some server; may be zero
-	Snapshots []client.Bookmark
+	Snapshots []client.Snapshot
 }
 
 // newTimeline returns the timeline of a volume's snapshots, or nil if there are none.
-func newTimeline(list *client.BookmarkList, now time.Time) *timeline {
-	if len(list.Bookmarks) == 0 {
+func newTimeline(list *client.VolumeSnapshots, now time.Time) *timeline {
+	if len(list.Snapshots) == 0 {
 		return nil
 	}
-	t := &timeline{From: list.Bookmarks[0].Time, To: now, Snapshots: list.Bookmarks}
+	t := &timeline{From: list.Snapshots[0].Time, To: now, Snapshots: list.Snapshots}
 	for _, h := range list.History {
 		if !h.ExactSince.IsZero() && (t.Exact.IsZero() || h.ExactSince.Before(t.Exact)) {
 			t.Exact = h.ExactSince

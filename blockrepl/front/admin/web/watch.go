@@ -8,6 +8,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 )
 
 const (
@@ -39,7 +41,7 @@ type sample struct {
 	at            time.Time
 	status        client.ClusterStatus
 	failure       string // why the poll has failed; the status then has only the names of the cluster and the server
-	rates         map[string]client.Rate
+	rates         map[string]overview.Rate
 	servers       map[string]*client.ServerStatus
 	recent, shown []client.StateChange // the events of single volumes, and the events on the page, as of this sample
 	points        []point              // the chart history, the newest last; never changed, only replaced
@@ -66,17 +68,13 @@ func newWatchOf(status func(context.Context) (client.ClusterStatus, error), even
 	return &watch{status: status, events: reader, lock: make(chan struct{}, 1)}
 }
 
-// nextSample returns a sample of the cluster that is newer than the time last. It waits until the next poll is due, and
-// polls unless another browser has just done so.
-func (w *watch) nextSample(ctx context.Context, last time.Time) (sample, error) {
-	if d := time.Until(last.Add(pollEvery)); d > 0 && !clock.Sleep(ctx, d) {
-		return sample{}, ctx.Err()
-	}
+// current returns a sample of the cluster. It polls unless another browser has just done so.
+func (w *watch) current(ctx context.Context) (sample, error) {
 	if err := clock.Take(ctx, w.lock); err != nil {
 		return sample{}, err
 	}
 	defer func() { <-w.lock }()
-	if time.Since(w.now.at) < pollEvery && w.now.at.After(last) && !w.outdated.Load() {
+	if time.Since(w.now.at) < pollEvery && !w.outdated.Load() {
 		return w.now, nil
 	}
 	w.poll(ctx)
@@ -106,9 +104,9 @@ func (w *watch) poll(ctx context.Context) {
 	}
 	status.Servers = slices.SortedFunc(slices.Values(status.Servers), func(a, b client.ServerStatus) int { return client.ByNumber(a.Server, b.Server) })
 	at := time.Now()
-	var rates map[string]client.Rate
+	var rates map[string]overview.Rate
 	if took := at.Sub(w.now.at); took < 5*pollEvery { // otherwise the rate would average over a gap in polling
-		rates = status.RatesSince(&w.now.status, took)
+		rates = overview.RatesSince(&status, &w.now.status, took)
 	}
 	points := w.now.points
 	if at.Unix() != w.now.at.Unix() { // at most one point per second, although a command causes an early poll
@@ -148,7 +146,7 @@ func (v *sample) away(server string) bool {
 // newestEvents merges the events that report the same thing for several volumes, and returns the last eventsMax, newest
 // first.
 func newestEvents(list []client.StateChange) []client.StateChange {
-	list = client.Gather(list)
+	list = wording.Gather(list)
 	slices.Reverse(list)
 	return list[:min(len(list), eventsMax)]
 }
@@ -163,10 +161,10 @@ func (v *sample) since(at time.Time) []point {
 }
 
 // measure returns one chart point: the total traffic of all volumes, and the longest median write latency among them.
-func measure(at time.Time, s *client.ClusterStatus, rates map[string]client.Rate) point {
+func measure(at time.Time, s *client.ClusterStatus, rates map[string]overview.Rate) point {
 	p := point{At: at.Unix()}
 	if len(rates) > 0 {
-		var sum client.Rate
+		var sum overview.Rate
 		for _, r := range rates {
 			sum.Writes += r.Writes
 			sum.Reads += r.Reads

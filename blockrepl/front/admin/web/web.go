@@ -7,7 +7,7 @@
 //	detail.go    polling for the page of one volume or server
 //	cluster.go   the front page and the page of a server
 //	trouble.go   problems, one entry per cause
-//	advice.go    advice, with its steps as commands to copy
+//	advice.go    advice and refusals, with their steps as commands to copy
 //	table.go     the table of volumes: filtered, sorted, folded, paged
 //	volume.go    the page of a volume, with its timeline
 //	lists.go     the pages of jobs, backups and removed volumes
@@ -17,6 +17,7 @@
 //	plan.go      from a form to a dry run, a command line and a request
 //	plan_*.go    the same for each command
 //	task.go      previewed commands: confirmation, progress, result
+//	zone.go      the time zone of typed times
 //	format.go    template functions
 //	assets/      templates, style and script; uPlot draws the charts
 //
@@ -37,9 +38,9 @@ import (
 	"embed"
 	"encoding/hex"
 	"encoding/json"
-	"fmt"
 	"html/template"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -56,14 +57,8 @@ type Source interface {
 	Events(ctx context.Context, q client.EventQuery) (client.EventLog, error)
 }
 
-const (
-	// Path is the prefix of the page's assets and its update stream.
-	Path = "/web/"
-	// watchersMax bounds the browsers that receive updates. Each costs a connection but no extra poll.
-	watchersMax = 32
-	// writeWait bounds the sending of one update.
-	writeWait = 10 * time.Second
-)
+// Path is the prefix of the page's assets and its updates.
+const Path = "/web/"
 
 // headers are the security headers of every response. They keep a browser from running, loading or showing anything
 // from another site.
@@ -86,13 +81,12 @@ var templates = sync.OnceValue(func() *template.Template {
 
 // Pages is the http.Handler for the pages at /, and for their assets and updates below Path.
 type Pages struct {
-	api      api
-	remote   *Remote // nil on a server
-	mux      *http.ServeMux
-	watch    *watch
-	details  details
-	tasks    tasks
-	watchers chan struct{}
+	api     api
+	remote  *Remote // nil on a server
+	mux     *http.ServeMux
+	watch   *watch
+	details details
+	tasks   tasks
 }
 
 // New returns the pages of a server. Each request's context must carry an access.Identity that sees the whole cluster,
@@ -116,10 +110,10 @@ func NewRemote(r Remote) *Pages {
 }
 
 func newPages(a api, w *watch, remote *Remote) *Pages {
-	p := &Pages{api: a, remote: remote, mux: http.NewServeMux(), watch: w, watchers: make(chan struct{}, watchersMax)}
+	p := &Pages{api: a, remote: remote, mux: http.NewServeMux(), watch: w}
 	p.mux.HandleFunc("GET /{$}", p.page)
 	p.mux.HandleFunc("POST /{$}", p.post)
-	p.mux.HandleFunc("GET "+Path+"news", p.streamUpdates)
+	p.mux.HandleFunc("GET "+Path+"news", p.sendUpdate)
 	for _, name := range []string{"page.css", "page.js", "uplot.css", "uplot.js"} {
 		p.mux.Handle("GET "+Path+name, file(name))
 	}
@@ -189,7 +183,7 @@ func (p *Pages) send(w http.ResponseWriter, f *frame) {
 
 // page renders the current state in full, so that it works without scripts.
 func (p *Pages) page(w http.ResponseWriter, r *http.Request) {
-	if now, err := p.watch.nextSample(r.Context(), time.Time{}); err == nil {
+	if now, err := p.watch.current(r.Context()); err == nil {
 		p.send(w, p.show(r, &now))
 	}
 }
@@ -206,7 +200,7 @@ func (p *Pages) show(r *http.Request, now *sample) (f *frame) {
 		f.Live = !q.Has("do") && !q.Has("archive") && !q.Has("audit") // those pages must not update themselves once they are back
 		return f
 	case q.Has("do"):
-		return showForm(r, now, q, nil)
+		return p.showForm(r, now, q, nil)
 	case (q.Has("archive") || q.Has("audit")) && !u.Trusted():
 		return failure(r, now, http.StatusForbidden, "The metrics address does not show this page. Open the page that `blockrepl web` serves.")
 	case q.Has("audit"):
@@ -244,7 +238,7 @@ func (p *Pages) post(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "read the form: "+err.Error(), http.StatusBadRequest)
 		return
 	}
-	now, err := p.watch.nextSample(r.Context(), time.Time{})
+	now, err := p.watch.current(r.Context())
 	if err != nil {
 		return // the browser has gone
 	}
@@ -265,47 +259,33 @@ func (p *Pages) post(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusSeeOther)
 }
 
-// update is one server-sent event.
+// update is the answer to a browser's poll.
 type update struct {
 	HTML   string  `json:"html"`   // the page's main part
 	Title  string  `json:"title"`  // the page's title
-	Points []point `json:"points"` // new chart points; the first update has the whole history
+	Points []point `json:"points"` // the chart points that the browser lacks
 }
 
-// streamUpdates streams server-sent events to a browser until it disconnects. After each poll it sends the page that
-// the query selects.
-func (p *Pages) streamUpdates(w http.ResponseWriter, r *http.Request) {
-	select {
-	case p.watchers <- struct{}{}:
-		defer func() { <-p.watchers }()
-	default:
-		http.Error(w, fmt.Sprintf("%d browsers are already showing this page, which is the limit; close one", watchersMax), http.StatusServiceUnavailable)
+// lastPointHeader carries the Unix time of the browser's last chart point. It is not in the query, which is the page's.
+const lastPointHeader = "Last-Point"
+
+// sendUpdate sends the current state of the page that the query selects. Browsers poll, because a stream for each tab
+// would use up the six connections that a browser opens to a server.
+func (p *Pages) sendUpdate(w http.ResponseWriter, r *http.Request) {
+	now, err := p.watch.current(r.Context())
+	if err != nil {
+		return // the browser has gone
+	}
+	f := p.show(r, &now)
+	f.Remote = p.remote != nil
+	html, err := f.Main()
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	w.Header().Set("Content-Type", "text/event-stream")
-	out := http.NewResponseController(w)
-	for last := (time.Time{}); ; {
-		now, err := p.watch.nextSample(r.Context(), last)
-		if err != nil {
-			return
-		}
-		f := p.show(r, &now)
-		f.Remote = p.remote != nil
-		html, err := f.Main()
-		if err != nil {
-			return
-		}
-		u := update{HTML: string(html), Title: f.Title, Points: now.since(last)}
-		last = now.at
-		text, err := json.Marshal(u)
-		if err != nil {
-			return
-		}
-		_ = out.SetWriteDeadline(time.Now().Add(writeWait)) // if unsupported, TCP's timeout applies
-		if _, err := fmt.Fprintf(w, "data: %s\n\n", text); err != nil || out.Flush() != nil {
-			return
-		}
-	}
+	last, _ := strconv.ParseInt(r.Header.Get(lastPointHeader), 10, 64) // without it, all points are sent
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(update{HTML: string(html), Title: f.Title, Points: now.since(time.Unix(last, 0))}) // fails if the browser has gone
 }
 
 // file serves one asset. Browsers revalidate it each time, since an upgrade may change it.

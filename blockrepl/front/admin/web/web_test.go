@@ -1,7 +1,6 @@
 package web
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
 
 // fakeCluster counts how often it is looked at.
@@ -57,14 +57,21 @@ func (f *fakeCluster) Events(_ context.Context, q client.EventQuery) (client.Eve
 
 const evil = `<img src=x onerror=alert(1)>`
 
+// found returns v with a finding of that kind.
+func found(v client.ClusterVolume, kind client.FindingKind, why string, next client.Advice) client.ClusterVolume {
+	finding.SetVolume(&v, finding.List{finding.New(kind, why, next)})
+	return v
+}
+
 func unhealthy() *fakeCluster {
 	return &fakeCluster{status: client.ClusterStatus{
 		Status:  client.Status{Cluster: "lab", Server: "a"},
 		Servers: []client.ServerStatus{{Server: "a", Answers: true}, {Server: "c", Reason: "connection refused", Next: "start it"}},
 		ClusterVolumes: []client.ClusterVolume{
 			{Name: "fine", Label: "shop/" + evil, State: client.StateHealthy, Holder: evil, Master: "a", Roster: []client.MemberStatus{{Server: "a", InSync: true}}},
-			{Name: evil, State: client.StateDegraded, Reason: "c is " + evil, Next: "start c; or, to continue without c: blockrepl forget vol1 c; or wait", Master: "a",
+			found(client.ClusterVolume{Name: evil, State: client.StateDegraded, Master: "a",
 				Roster: []client.MemberStatus{{Server: "a", InSync: true}, {Server: "c", Role: client.RoleCopy}}, Lags: []client.ServerLag{{Server: "c", Records: 9, Seconds: 3.2}}},
+				finding.Degraded, "c is "+evil, finding.Advise("start c; or, to continue without c: %v; or wait", finding.Run("volume member exclude", "vol1", "c"))),
 		},
 	}}
 }
@@ -87,7 +94,7 @@ func TestPageShowsProblemsFirstAndEscapesNames(t *testing.T) {
 	text := w.Body.String()
 	at := 0
 	for _, want := range []string{"<title>(1) lab: needs you</title>", "1 of 2 servers answer; 2 volumes, 1 not healthy", "?server=c", "connection refused",
-		"&lt;img src=x", "start c; or, to continue without c: <code>blockrepl forget vol1 c</code><button", "; or wait</p>", `id="volumes"`, "no answer", "fine", "shop/&lt;img", "&lt;b&gt;a started"} {
+		"&lt;img src=x", "start c; or, to continue without c: <code>blockrepl volume member exclude vol1 c</code><button", "; or wait</p>", `id="volumes"`, "no answer", "fine", "shop/&lt;img", "&lt;b&gt;a started"} {
 		next := strings.Index(text[at:], want)
 		if next < 0 {
 			t.Fatalf("%q is missing, or stands too early:\n%s", want, text)
@@ -109,7 +116,7 @@ func TestPageShowsProblemsFirstAndEscapesNames(t *testing.T) {
 func TestSlowServerOfAHealthyVolumeRaisesNoAlarm(t *testing.T) {
 	f := unhealthy()
 	f.status.Servers = f.status.Servers[:1]
-	f.status.ClusterVolumes = []client.ClusterVolume{{Name: "vol0", State: client.StateHealthy, Reason: "b is slow", Next: "check the disk of b"}}
+	f.status.ClusterVolumes = []client.ClusterVolume{found(client.ClusterVolume{Name: "vol0", State: client.StateHealthy}, finding.SlowServer, "b is slow", finding.Manual("check the disk of b"))}
 	text := get(New(f), "/").Body.String()
 	for _, want := range []string{"<title>lab: healthy</title>", `<header class="well">`, "Worth a look", "b is slow"} {
 		if !strings.Contains(text, want) {
@@ -141,18 +148,17 @@ func TestWatchersShareOnePoll(t *testing.T) {
 		var views [3][]sample
 		for i := range views {
 			go func() {
-				for last := (time.Time{}); len(views[i]) < 3; {
-					v, err := w.nextSample(t.Context(), last)
+				for ; len(views[i]) < 3; time.Sleep(pollEvery) {
+					v, err := w.current(t.Context())
 					if err != nil {
 						t.Error(err)
 						return
 					}
-					views[i], last = append(views[i], v), v.at
+					views[i] = append(views[i], v)
 				}
 			}()
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		if f.looks != 3 {
 			t.Errorf("%d looks for 3 pieces of news to 3 browsers", f.looks)
 		}
@@ -169,39 +175,31 @@ func TestWatchersShareOnePoll(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Hour)
-		v, err := w.nextSample(t.Context(), time.Time{})
+		v, err := w.current(t.Context())
 		if err != nil || f.looks != 4 || v.points[3].Writes != nil {
 			t.Errorf("after an hour in which nobody watched: %v, %d looks, %+v", err, f.looks, v.points[len(v.points)-1])
 		}
 	})
 }
 
-func TestUpdatesAreStreamedAsTheClusterChanges(t *testing.T) {
-	s := httptest.NewServer(New(unhealthy()))
-	defer s.Close()
-	res, err := http.Get(s.URL + Path + "news")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer res.Body.Close()
-	line, err := bufio.NewReader(res.Body).ReadString('\n')
-	var u update
-	if err != nil || json.Unmarshal([]byte(strings.TrimPrefix(line, "data: ")), &u) != nil {
-		t.Fatalf("%v: %q", err, line)
-	}
-	if len(u.Points) != 1 || !strings.Contains(u.HTML, "connection refused") || strings.Contains(u.HTML, "<html") || u.Title == "" {
-		t.Errorf("got %+v", u)
-	}
-}
-
-func TestBrowserOverTheLimitIsRefused(t *testing.T) {
-	p := &Pages{watch: newWatch(unhealthy()), watchers: make(chan struct{}, 1)}
-	p.watchers <- struct{}{}
-	w := httptest.NewRecorder()
-	p.streamUpdates(w, httptest.NewRequest(http.MethodGet, Path+"news", nil))
-	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "close one") {
-		t.Errorf("%d %s", w.Code, w.Body)
-	}
+func TestUpdateHasTheMainPartAndTheMissingPoints(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := New(unhealthy())
+		var last int64
+		for range 3 {
+			r := httptest.NewRequestWithContext(access.With(t.Context(), atMetrics), http.MethodGet, Path+"news", nil)
+			r.Header.Set(lastPointHeader, fmt.Sprint(last))
+			w := httptest.NewRecorder()
+			h.ServeHTTP(w, r)
+			var u update
+			err := json.Unmarshal(w.Body.Bytes(), &u)
+			if err != nil || len(u.Points) != 1 || !strings.Contains(u.HTML, "connection refused") || strings.Contains(u.HTML, "<html") || u.Title == "" {
+				t.Fatalf("got %+v, %v", u, err)
+			}
+			last = u.Points[0].At
+			time.Sleep(pollEvery)
+		}
+	})
 }
 
 func wantPage(t *testing.T, w *httptest.ResponseRecorder, status int, texts ...string) {
@@ -279,10 +277,10 @@ func TestLostZoneIsOneEntryThatHidesNoSuspendedVolume(t *testing.T) {
 func TestSplitBrainFavorsNoSideAndOffersOnlyCompleteCommands(t *testing.T) {
 	f := unhealthy()
 	for i, name := range []string{"v1", "v2"} {
-		f.status.ClusterVolumes[i] = client.ClusterVolume{Name: name, State: client.StateSplitBrain, Reason: "two masters",
-			Next: "blockrepl resolve " + name + " --keep a", Roster: []client.MemberStatus{{Server: "a", InSync: true}}}
+		f.status.ClusterVolumes[i] = found(client.ClusterVolume{Name: name, State: client.StateSplitBrain, Roster: []client.MemberStatus{{Server: "a", InSync: true}}},
+			finding.SplitBrain, "two masters", finding.Run("volume resolve", name, "--winner", "a"))
 	}
-	wantPage(t, get(New(f), "/"), 200, "!in sync", "VOLUME --keep a</code></p>", "v2 --keep a</code><button")
+	wantPage(t, get(New(f), "/"), 200, "!in sync", "VOLUME --winner a</code></p>", "v2 --winner a</code><button")
 }
 
 func BenchmarkFrontPageOfAFleet(b *testing.B) {
@@ -316,7 +314,7 @@ func TestVolumeAndServerPagesShowEverythingAsText(t *testing.T) {
 					Archive: &client.ArchiveStatus{Archive: "s3://backup", Oldest: began, LagRecords: 1, Failure: evil},
 				}}}
 			case "bookmarks":
-				return client.BookmarkList{Bookmarks: []client.Bookmark{{Time: began.Add(-4 * time.Hour), Automatic: true}, {Name: evil, Time: began.Add(-time.Hour)}}}
+				return client.VolumeSnapshots{Snapshots: []client.Snapshot{{Time: began.Add(-4 * time.Hour), Automatic: true}, {Name: evil, Time: began.Add(-time.Hour)}}}
 			case "volumes":
 				return client.VolumeList{Removed: []client.KeptVolume{{Name: "old~u1", UUID: "u1", Keepers: client.KeptOn("s10", "s2")}, {Name: "other~u2"}}}
 			}

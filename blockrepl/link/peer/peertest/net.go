@@ -38,6 +38,11 @@ func (n *Net) Listen(_ context.Context, addr string) (net.Listener, error) {
 
 // Dial waits until the connection is accepted.
 func (n *Net) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return n.dial(ctx, addr, net.Pipe)
+}
+
+// dial is Dial with the ends that pipe makes: the dialler's, and the listener's.
+func (n *Net) dial(ctx context.Context, addr string, pipe func() (net.Conn, net.Conn)) (net.Conn, error) {
 	n.mu.Lock()
 	l := n.listeners[addr]
 	n.mu.Unlock()
@@ -45,7 +50,7 @@ func (n *Net) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		// The same error type as a TCP dial returns.
 		return nil, &net.OpError{Op: "dial", Net: "memory", Err: fmt.Errorf("nobody listens at %s", addr)}
 	}
-	ours, theirs := net.Pipe()
+	ours, theirs := pipe()
 	select {
 	case l.conns <- theirs:
 		return ours, nil

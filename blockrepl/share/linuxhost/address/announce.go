@@ -52,7 +52,7 @@ func (f *Floating) runAnnouncements(ctx context.Context, earlier []gateway.Conne
 		if round >= len(firstPauses) && f.isContested(ctx) {
 			continue
 		}
-		err := inNamespace(f.place.Namespace, func() error { return f.announce(ctx, earlier) })
+		err := f.announce(ctx, earlier)
 		if err != nil && ctx.Err() == nil && !warned {
 			warned = true
 			f.log.Warn("share's address is not announced", "address", f.place.Address, "err", err)

@@ -47,7 +47,7 @@ func (f *Floating) SetCutOff(cutOff bool) {
 	case !cutOff: // the clients are back, so the next cut needs a barrier at once
 		f.barrierAt = time.Time{}
 	case f.barrier == nil && alone && now.Before(f.until) && now.After(f.barrierAt):
-		if err := inNamespace(f.place.Namespace, f.addBarrierLocked); err != nil {
+		if err := f.addBarrierLocked(); err != nil {
 			f.barrierAt = now.Add(barrierPause)
 			f.log.Warn("cannot hold back new clients until the share's address is checked", "err", err)
 		}
@@ -92,7 +92,7 @@ func (f *Floating) removeBarrier(ctx context.Context, clientWaits bool) bool {
 	if ctx.Err() != nil { // Silence has removed it
 		return true
 	}
-	if err := inNamespace(f.place.Namespace, func() error { return removeRule(f.place.barrierRule()) }); err != nil {
+	if err := removeRule(f.place.barrierRule()); err != nil {
 		f.log.Warn("cannot let new clients in; retrying", "err", err)
 		return false
 	}

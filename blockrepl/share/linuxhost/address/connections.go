@@ -55,13 +55,21 @@ func (f *Floating) Connections() ([]gateway.Connection, error) {
 // DestroyConnections ends the clients' connections and discards what they have not sent, which would otherwise go out if
 // the address returned. Call it after Silence, so that no client is told. It does nothing on a kernel that was built
 // without CONFIG_INET_DIAG_DESTROY.
+//
+// With IPv6 a client on this host connects from the share's address itself, so it could not reach the next gateway on
+// that connection. Its end is destroyed too, which makes it connect anew.
 func (f *Floating) DestroyConnections() error {
 	sockets, err := listSockets(f.place.service(), sendingStates)
 	sockets = f.place.ownOf(sockets)
-	if err != nil || len(sockets) == 0 {
-		return unlessGone(err)
+	if ip := f.place.Address.Addr(); err == nil && ip.Is6() {
+		var outgoing []tcpSocket
+		outgoing, err = listSocketsAt(0, f.place.Port, false, sendingStates)
+		sockets = append(sockets, slices.DeleteFunc(outgoing, func(s tcpSocket) bool { return s.local.Addr() != ip })...)
 	}
-	return withDiagnostics(f.place.Namespace, func(conn *netlink.Conn) error {
+	if err != nil || len(sockets) == 0 {
+		return err
+	}
+	return withDiagnostics(func(conn *netlink.Conn) error {
 		for _, s := range sockets {
 			_, err := conn.Execute(socketRequest(unix.SOCK_DESTROY, netlink.Acknowledge, s.family, sendingStates, s.id))
 			if errors.Is(err, unix.EOPNOTSUPP) {
@@ -93,18 +101,24 @@ func (p Place) ownOf(sockets []tcpSocket) (own []tcpSocket) {
 }
 
 // listSockets lists the sockets of a service that are in one of the states.
-func listSockets(at service, states uint32) (sockets []tcpSocket, err error) {
+func listSockets(at service, states uint32) ([]tcpSocket, error) {
+	return listSocketsAt(at.port, 0, at.is4, states)
+}
+
+// listSocketsAt lists the sockets with these ports at this end and at the other. 0 stands for any port.
+func listSocketsAt(localPort, remotePort uint16, is4 bool, states uint32) (sockets []tcpSocket, err error) {
 	families := []byte{unix.AF_INET6} // a socket of IPv6 may serve IPv4 too
-	if at.is4 {
+	if is4 {
 		families = append(families, unix.AF_INET)
 	}
 	id := make([]byte, socketIDBytes)
-	binary.BigEndian.PutUint16(id, at.port)
-	err = withDiagnostics(at.namespace, func(conn *netlink.Conn) error {
+	binary.BigEndian.PutUint16(id, localPort)
+	binary.BigEndian.PutUint16(id[2:], remotePort)
+	err = withDiagnostics(func(conn *netlink.Conn) error {
 		for _, family := range families {
 			messages, err := conn.Execute(socketRequest(unix.SOCK_DIAG_BY_FAMILY, netlink.Dump, family, states, id))
 			if err != nil {
-				return fmt.Errorf("list the connections to port %d: %w", at.port, err)
+				return fmt.Errorf("list the connections to port %d: %w", max(localPort, remotePort), err)
 			}
 			for _, m := range messages {
 				if s, ok := parseSocket(m.Data); ok {
@@ -117,15 +131,13 @@ func listSockets(at service, states uint32) (sockets []tcpSocket, err error) {
 	return sockets, err
 }
 
-func withDiagnostics(namespace string, use func(*netlink.Conn) error) error {
-	return inNamespace(namespace, func() error {
-		conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		return use(conn)
-	})
+func withDiagnostics(use func(*netlink.Conn) error) error {
+	conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return use(conn)
 }
 
 // socketRequest returns a message with a struct inet_diag_req_v2.

@@ -13,7 +13,6 @@
 //	probe.go         which clients this host can reach
 //	stranger.go      whether another host has the address
 //	barrier.go       holding clients back after a cut of the network, until that is known
-//	listen.go        hearing the clients of a share that nobody serves
 //	packets.go       the packets' bytes; pure
 //	sockets.go       raw sockets and network namespaces
 package address

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -22,12 +21,9 @@ const leaseMax = time.Minute
 
 // Place says where a floating address goes. A later process needs nothing else in order to remove the address.
 type Place struct {
-	Address     netip.Prefix `json:"address"`
-	Port        uint16       `json:"port"`                // at which the share's server listens
-	NetworkLink string       `json:"network_link"`        // the host's interface to the share's network
-	Namespace   string       `json:"namespace,omitempty"` // the path of the server's network namespace; "" for the host's
-	Link        string       `json:"link"`                // the interface in that namespace that gets the address
-	HostLink    string       `json:"host_link,omitempty"` // if set, the interface by which the host itself reaches that namespace
+	Address netip.Prefix `json:"address"`
+	Port    uint16       `json:"port"`         // at which the share's server listens
+	Link    string       `json:"network_link"` // the host's interface to the share's network
 }
 
 // Floating is a share's address on this host. It is safe for concurrent use.
@@ -43,7 +39,6 @@ type Floating struct {
 	until      time.Time            // the end of the lease; zero while silent
 	since      time.Time            // when the address appeared
 	seen       []gateway.Connection // the last list of connections during a lease
-	hardware   net.HardwareAddr     // of the interface that has got the address last
 	stranger   net.HardwareAddr     // the last other host that has answered for the address during a lease
 	stop       context.CancelFunc   // ends the announcements; nil while there are none
 	barrier    *barrier             // nil while there is none
@@ -75,7 +70,7 @@ func (f *Floating) Renew(lease time.Duration, earlier []gateway.Connection) erro
 func (f *Floating) renewLocked(lease time.Duration, earlier []gateway.Connection) error {
 	began := time.Now()
 	// This also fails if the host's own address was removed, and the kernel has made ours the primary one in its place.
-	network, err := f.networks.find(f.place.Address, f.place.NetworkLink)
+	network, err := f.networks.find(f.place.Address, f.place.Link)
 	if err != nil {
 		return err
 	}
@@ -88,9 +83,6 @@ func (f *Floating) renewLocked(lease time.Duration, earlier []gateway.Connection
 	seconds := int((lease + time.Second - 1) / time.Second)
 	added, err := f.assignLocked(network, seconds)
 	if err != nil {
-		return err
-	}
-	if err := f.routeFromHost(network, seconds); err != nil {
 		return err
 	}
 	f.until = began.Add(lease)
@@ -117,7 +109,7 @@ func (f *Floating) prepare() error {
 			return err
 		}
 	}
-	return inNamespace(f.place.Namespace, func() error { return removeRule(f.place.sendingRule()) })
+	return removeRule(f.place.sendingRule())
 }
 
 // assignLocked adds the address or extends its lifetime, and reports whether it was absent.
@@ -127,33 +119,27 @@ func (f *Floating) prepare() error {
 // would be the source for clients on this host, whose connections could then not follow the share.
 func (f *Floating) assignLocked(network Network, seconds int) (added bool, err error) {
 	ip := f.place.Address.Addr()
-	secondary := ip.Is4() && f.place.Namespace == ""
 	prefix := f.place.Address
-	if secondary {
+	if ip.Is4() {
 		prefix = netip.PrefixFrom(ip, network.Own.Bits())
 	}
 	address := netlink.Addr{IPNet: ipNet(prefix), Broadcast: net.IPv4zero, Flags: unix.IFA_F_NOPREFIXROUTE, ValidLft: seconds}
 	if ip.Is6() { // a search for duplicates takes a second, and may find the previous gateway
 		address.Flags |= unix.IFA_F_NODAD
 	}
-	err = inNamespace(f.place.Namespace, func() error {
-		link, err := netlink.LinkByName(f.place.Link)
-		if err != nil {
-			return fmt.Errorf("find the interface %s: %w", f.place.Link, err)
-		}
-		f.hardware = link.Attrs().HardwareAddr
-		first := address // the library changes its argument
-		err = netlink.AddrAdd(link, &first)
-		if errors.Is(err, unix.EEXIST) {
-			return netlink.AddrReplace(link, &address)
-		}
-		added = err == nil
-		return err
-	})
-	if added && secondary {
-		err = checkSecondary(ip)
+	link, err := netlink.LinkByName(f.place.Link)
+	if err != nil {
+		return false, fmt.Errorf("find the interface %s: %w", f.place.Link, err)
 	}
-	return added, err
+	first := address // the library changes its argument
+	err = netlink.AddrAdd(link, &first)
+	switch {
+	case errors.Is(err, unix.EEXIST):
+		return false, netlink.AddrReplace(link, &address)
+	case err == nil && ip.Is4():
+		return true, checkSecondary(ip)
+	}
+	return err == nil, err
 }
 
 // checkSecondary returns an error if ip has become a primary address, because the host's own had just been removed. The
@@ -164,23 +150,6 @@ func checkSecondary(ip netip.Addr) error {
 		return errors.New("this host has lost its own address in that network")
 	}
 	return err
-}
-
-// routeFromHost leads the host's own clients to the namespace of the share. The route is that to the peer of an address,
-// because such a route ends with the address's lifetime.
-func (f *Floating) routeFromHost(network Network, seconds int) error {
-	if f.place.HostLink == "" {
-		return nil
-	}
-	link, err := netlink.LinkByName(f.place.HostLink)
-	if err != nil {
-		return fmt.Errorf("find the interface %s: %w", f.place.HostLink, err)
-	}
-	address := netlink.Addr{IPNet: ipNet(single(network.Own.Addr())), Peer: ipNet(single(f.place.Address.Addr())), ValidLft: seconds, PreferedLft: seconds}
-	if network.Own.Addr().Is6() {
-		address.Flags = unix.IFA_F_NODAD
-	}
-	return netlink.AddrReplace(link, &address)
 }
 
 // Silence removes the address. The host then sends nothing from that address, and drops packets to it without an answer.
@@ -197,41 +166,19 @@ func (f *Floating) silenceLocked() error {
 	f.until = time.Time{}
 	f.stopAnnouncingLocked()
 	f.stopBarrierLocked()
-	err := inNamespace(f.place.Namespace, func() error {
-		// The rule comes first, because nfsd resets its connections when their address goes.
-		return errors.Join(addRule(f.place.sendingRule()), f.unassign(), removeRule(f.place.barrierRule()))
-	})
-	if err = errors.Join(unlessGone(err), f.unrouteFromHost()); err != nil {
+	// The rule comes first, because a server may reset its connections when their address goes.
+	if err := errors.Join(addRule(f.place.sendingRule()), f.unassign(), removeRule(f.place.barrierRule())); err != nil {
 		return fmt.Errorf("remove the address %s: %w", f.place.Address, err)
 	}
 	return nil
 }
 
-// unassign removes the address from the calling thread's namespace, unless somebody else has added it.
+// unassign removes the address, unless somebody else has added it.
 func (f *Floating) unassign() error {
 	list, err := listAddresses()
 	for _, a := range list {
 		if a.prefix.Addr() == f.place.Address.Addr() && a.isFloating() {
 			err = errors.Join(err, removeAddress(&netlink.Addr{IPNet: ipNet(a.prefix), LinkIndex: a.index}))
-		}
-	}
-	return err
-}
-
-func (f *Floating) unrouteFromHost() error {
-	if f.place.HostLink == "" {
-		return nil
-	}
-	link, err := netlink.LinkByName(f.place.HostLink)
-	if _, gone := errors.AsType[netlink.LinkNotFoundError](err); gone {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	list, err := listAddresses()
-	for _, a := range list {
-		if a.index == link.Attrs().Index && a.hasPeer {
-			err = errors.Join(err, removeAddress(&netlink.Addr{IPNet: ipNet(a.prefix), Peer: ipNet(single(f.place.Address.Addr())), LinkIndex: a.index}))
 		}
 	}
 	return err
@@ -253,16 +200,7 @@ func (f *Floating) Close() error {
 	f.mu.Unlock()
 	f.background.Wait()
 	f.networks.sockets.forget(f.place.service())
-	err := inNamespace(f.place.Namespace, func() error { return removeRule(f.place.sendingRule()) })
-	return errors.Join(unlessGone(err), removeRule(f.place.forwardingRule()))
-}
-
-// unlessGone returns err, or nil if err says that a namespace does not exist any more.
-func unlessGone(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
+	return errors.Join(removeRule(f.place.sendingRule()), removeRule(f.place.forwardingRule()))
 }
 
 // leasedFor returns how long the host has had the address, or false if its lease has ended.

@@ -104,6 +104,20 @@ func TestKernelSilentHostSendsNothing(t *testing.T) {
 	})
 }
 
+// Bug: with IPv6, a client on the gateway's host waited for minutes on a connection from the address that had left.
+func TestKernelClientOnThisHostKeepsNoConnectionFromTheAddress(t *testing.T) {
+	eachFamily(t, func(r *rig) {
+		f := r.floating(r.place())
+		r.check(f.Renew(time.Minute, nil))
+		r.await("the address is usable", func() bool { return r.connects("", r.ip(200)) })
+		r.connect("", r.listen(""))
+		r.check(errors.Join(f.Silence(), f.DestroyConnections()))
+		if left := r.shell("ss -Htn state established src [%s]", r.ip(200)); left != "" {
+			r.Errorf("left are:\n%s", left)
+		}
+	})
+}
+
 func TestKernelHostDoesNotSendFromTheAddress(t *testing.T) {
 	eachFamily(t, func(r *rig) {
 		f := r.floating(r.place())
@@ -180,32 +194,5 @@ func TestKernelRouterIsNoAddressForAShare(t *testing.T) {
 		if _, err := r.networks.Find(netip.PrefixFrom(r.ip(255), 16)); (err != nil) != r.ip(255).Is4() {
 			r.Errorf("%s: got %v, but only IPv4 has a broadcast address", r.ip(255), err)
 		}
-	})
-}
-
-func TestKernelAddressInAnotherNamespace(t *testing.T) {
-	eachFamily(t, func(r *rig) {
-		r.shell(`ip netns add share; ip link add share0 netns share link eth0 type macvlan mode bridge; ip -n share link set share0 up
-			ip -n share route add %s dev share0; ip link add toshare up type veth peer name tohost netns share; ip -n share link set tohost up`, r.share().Masked())
-		place := r.place()
-		place.Namespace = namespacePath("share")
-		place.Link = "share0"
-		place.HostLink = "toshare"
-		f := r.floating(place)
-		routed := func() bool { return strings.Contains(r.shell("ip route get %s", r.ip(200)), "dev toshare") }
-		r.check(f.Renew(time.Minute, nil))
-		r.check(f.Renew(time.Minute, nil))
-		r.connect("client", r.listen("share"))
-		if got, err := f.Connections(); err != nil || len(got) != 1 || r.hasAddress() {
-			r.Errorf("connections: got %v, %v", got, err)
-		}
-		r.await("the host has a route to the share", routed)
-		r.check(f.Silence())
-		if routed() || !r.connects("client", r.ip(1)) {
-			r.Errorf("after Silence:\n%s", r.shell("ip address; ip -4 route; ip -6 route"))
-		}
-		r.check(f.Renew(time.Second, nil))
-		r.await("the route has ended with the lease", func() bool { return !routed() })
-		r.shell("umount /run/netns/share") // the cleanup must cope with the bare mount point
 	})
 }

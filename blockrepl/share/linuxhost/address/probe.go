@@ -112,12 +112,11 @@ func (p *Prober) notePing(way path) {
 
 // probe is one call of Probe.
 type probe struct {
-	prober    *Prober
-	share     netip.Prefix
-	network   Network
-	source    netip.Addr // of the pings
-	namespace string     // of source
-	stalled   map[netip.Addr]bool
+	prober  *Prober
+	share   netip.Prefix
+	network Network
+	source  netip.Addr // of the pings
+	stalled map[netip.Addr]bool
 
 	open     []netip.Addr // have not answered yet
 	answered []netip.Addr
@@ -141,7 +140,6 @@ func (p *probe) useFloating(f *Floating) {
 		return
 	}
 	p.source = f.place.Address.Addr()
-	p.namespace = f.place.Namespace
 	if age > stalledAfter {
 		sockets, _ := f.established() // after an error no client counts as stalled
 		p.stalled = stalledClients(sockets)
@@ -181,7 +179,7 @@ func (p *probe) run(ctx context.Context) error {
 	}
 
 	tag := []byte(rand.Text()[:12])
-	pings, err := p.openPings()
+	pings, err := openPings(p.source)
 	if err != nil {
 		return err
 	}
@@ -200,14 +198,6 @@ func (p *probe) run(ctx context.Context) error {
 	}
 	p.countNeighbors()
 	return ctx.Err()
-}
-
-func (p *probe) openPings() (conn *socket.Conn, err error) {
-	err = inNamespace(p.namespace, func() (err error) {
-		conn, err = openPings(p.source)
-		return err
-	})
-	return conn, err
 }
 
 // chooseNeighbors fills p.neighbors, and reports whether there are any.

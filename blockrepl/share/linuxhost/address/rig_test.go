@@ -106,7 +106,7 @@ func namespacePath(name string) string {
 }
 
 func (r *rig) place() Place {
-	return Place{Address: r.share(), Port: serverPort, NetworkLink: "eth0", Link: "eth0"}
+	return Place{Address: r.share(), Port: serverPort, Link: "eth0"}
 }
 
 func (r *rig) floating(place Place) *Floating {

@@ -17,22 +17,19 @@ const (
 	// ruleProtocol passes the rules off as the kernel's. systemd-networkd deletes all others that it has not made, whenever it
 	// configures an interface.
 	ruleProtocol = unix.RTPROT_KERNEL
-	// earlierRuleProtocol marks the rules that a gateway of 0.5.0 may have left.
-	earlierRuleProtocol = 109
 )
 
 // forwardingRule drops the clients' packets while the host does not have the address. A host that forwards, as every
-// host with containers does, would answer them with ICMP errors. The rule belongs in the host's namespace, and stays there
+// host with containers does, would answer them with ICMP errors. The rule stays
 // during the lease too, because the kernel may end the lease while this process hangs.
 func (p Place) forwardingRule() *netlink.Rule {
 	rule := blackhole()
-	rule.IifName = p.NetworkLink
+	rule.IifName = p.Link
 	rule.Dst = ipNet(single(p.Address.Addr()))
 	return rule
 }
 
-// sendingRule drops the packets of the share's connections, because IPv6 keeps sending from an address that is gone. The
-// rule belongs in the server's namespace.
+// sendingRule drops the packets of the share's connections, because IPv6 keeps sending from an address that is gone.
 func (p Place) sendingRule() *netlink.Rule {
 	rule := blackhole()
 	rule.IifName = "lo" // selects the packets that this host sends
@@ -93,11 +90,8 @@ func priorityAmong(rules []netlink.Rule) int {
 
 // removeRule removes a rule with any priority.
 func removeRule(rule *netlink.Rule) error {
-	for _, protocol := range []uint8{ruleProtocol, earlierRuleProtocol} {
-		rule.Protocol = protocol
-		if err := netlink.RuleDel(rule); err != nil && !errors.Is(err, unix.ENOENT) {
-			return fmt.Errorf("remove a routing rule: %w", err)
-		}
+	if err := netlink.RuleDel(rule); err != nil && !errors.Is(err, unix.ENOENT) {
+		return fmt.Errorf("remove a routing rule: %w", err)
 	}
 	return nil
 }

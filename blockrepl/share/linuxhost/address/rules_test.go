@@ -28,7 +28,6 @@ func TestKernelRulesPrecedeTheHostsOwnAndPassForTheKernels(t *testing.T) {
 		r.shell("%s add table 101 priority 20", r.rule())
 		r.check(f.Silence()) // must not add its rule again, with another priority
 		r.shell("%s delete priority 20", r.rule())
-		r.shell("%s add to %s iif eth0 blackhole priority 32765 protocol 109", r.rule(), r.ip(200)) // as 0.5.0 has left it
 		r.check(f.Close())
 		if got := r.shell("%s", r.rule()); got != before {
 			r.Errorf("rules are left:\n%s", got)

@@ -14,7 +14,7 @@ const (
 	savedPrefix = "arp_announce."
 )
 
-func (p Place) needsSetting() bool { return p.Namespace == "" && p.Address.Addr().Is4() }
+func (p Place) needsSetting() bool { return p.Address.Addr().Is4() }
 
 func settingPath(link string) string { return "/proc/sys/net/ipv4/conf/" + link + "/arp_announce" }
 

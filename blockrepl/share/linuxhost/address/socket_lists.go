@@ -5,22 +5,16 @@ import (
 	"time"
 )
 
-// For each list of sockets the kernel walks its table of all connections, whose size depends on the host's memory, and which
-// all namespaces have in common. So the shares of one service use one list, and many services are listed less often.
+// For each list of sockets the kernel walks its table of all connections, whose size depends on the host's memory. So the
+// shares of one service use one list.
 
-// listGap is the least mean time between two lists on this host. Up to ten services are still listed twice a second.
-const listGap = 45 * time.Millisecond
-
-// service is a port in a network namespace. All iSCSI shares with IPv4 are one service, and each NFS share is its own.
+// service is a port and a version of IP. All iSCSI shares with IPv4 are one service, for example.
 type service struct {
-	namespace string
-	port      uint16
-	is4       bool
+	port uint16
+	is4  bool
 }
 
-func (p Place) service() service {
-	return service{namespace: p.Namespace, port: p.Port, is4: p.Address.Addr().Is4()}
-}
+func (p Place) service() service { return service{port: p.Port, is4: p.Address.Addr().Is4()} }
 
 // socketLists keeps the last list of each service. It is safe for concurrent use, and the zero value is ready.
 type socketLists struct {
@@ -34,8 +28,7 @@ type socketList struct {
 	listed  time.Time
 }
 
-// get returns the sockets of a service, which the caller must not change. It calls list if the last result is too old.
-// maxAge is the limit for a host with few services.
+// get returns the sockets of a service, which the caller must not change. It calls list if the last result is older than maxAge.
 func (l *socketLists) get(at service, maxAge time.Duration, list func() ([]tcpSocket, error)) ([]tcpSocket, error) {
 	l.mu.Lock()
 	if l.lists == nil {
@@ -45,7 +38,6 @@ func (l *socketLists) get(at service, maxAge time.Duration, list func() ([]tcpSo
 		l.lists[at] = &socketList{}
 	}
 	last := l.lists[at]
-	maxAge = max(maxAge, time.Duration(len(l.lists)-1)*listGap)
 	l.mu.Unlock()
 
 	last.mu.Lock()

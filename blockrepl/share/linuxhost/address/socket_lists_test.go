@@ -1,7 +1,6 @@
 package address
 
 import (
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,13 +8,13 @@ import (
 
 func TestManySharesListFewSockets(t *testing.T) {
 	const seconds = 60
-	for _, c := range []struct{ shares, services, leastPerSecond, mostPerSecond int }{{1, 1, 2, 2}, {10, 10, 20, 20}, {100, 1, 2, 2}, {100, 100, 15, 25}} {
+	for _, c := range []struct{ shares, services, leastPerSecond, mostPerSecond int }{{1, 1, 2, 2}, {100, 1, 2, 2}, {100, 3, 6, 6}} {
 		synctest.Test(t, func(t *testing.T) {
 			var lists socketLists
 			count := 0
 			for range 2 * seconds {
 				for share := range c.shares {
-					lists.get(service{namespace: fmt.Sprint(share % c.services)}, 250*time.Millisecond, func() ([]tcpSocket, error) {
+					lists.get(service{port: uint16(share % c.services)}, 250*time.Millisecond, func() ([]tcpSocket, error) {
 						count++
 						return nil, nil
 					})

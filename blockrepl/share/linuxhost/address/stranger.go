@@ -39,7 +39,7 @@ func (n *Networks) FindStranger(ctx context.Context, share netip.Prefix, port ui
 	if err != nil {
 		return nil, err
 	}
-	stranger, err := network.askNeighbors(ctx, share.Addr(), floating)
+	stranger, err := network.askNeighbors(ctx, share.Addr())
 	if stranger == nil || floating != nil && floating.isStranger(stranger) {
 		return stranger, err
 	}
@@ -47,17 +47,6 @@ func (n *Networks) FindStranger(ctx context.Context, share netip.Prefix, port ui
 		return nil, err
 	}
 	return stranger, nil
-}
-
-// isAt reports whether the share's own interface has the hardware address. As a macvlan in another namespace, it has none
-// of the host's. f may be nil.
-func (f *Floating) isAt(hardware net.HardwareAddr) bool {
-	if f == nil {
-		return false
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return bytes.Equal(f.hardware, hardware)
 }
 
 // isStranger reports whether a host that has just answered ARP does so, or has done so, during a lease.
@@ -77,14 +66,14 @@ func (f *Floating) isContested(ctx context.Context) bool {
 }
 
 // askNeighbors returns a hardware address that answers for ip and is none of this host's, or nil.
-func (n *Network) askNeighbors(ctx context.Context, ip netip.Addr, floating *Floating) (stranger net.HardwareAddr, err error) {
+func (n *Network) askNeighbors(ctx context.Context, ip netip.Addr) (stranger net.HardwareAddr, err error) {
 	conn, err := openNeighbors(n.Own.Addr(), n.index)
 	if err != nil {
 		return nil, fmt.Errorf("ask the neighbors on %s for %s: %w", n.Link, ip, err)
 	}
 	question, to := n.neighborQuestion(ip)
 	exchange(ctx, conn, question, to, func(packet []byte, _ netip.Addr) bool {
-		if hardware := claimant(packet, ip); hardware != nil && !bytes.Equal(hardware, n.hardware) && !floating.isAt(hardware) && !isLocalHardware(hardware) {
+		if hardware := claimant(packet, ip); hardware != nil && !bytes.Equal(hardware, n.hardware) && !isLocalHardware(hardware) {
 			stranger = slices.Clone(hardware)
 		}
 		return stranger != nil

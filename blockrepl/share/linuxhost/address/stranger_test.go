@@ -46,19 +46,6 @@ func TestKernelFindsAStrangerAtTheAddress(t *testing.T) {
 	})
 }
 
-func TestKernelSharesOwnNamespaceIsNoStranger(t *testing.T) {
-	eachFamily(t, func(r *rig) {
-		place := r.place()
-		place.Namespace = namespacePath("old")
-		f := r.floating(place)
-		r.check(f.Renew(time.Minute, nil))
-		r.finds("the namespace answers", nil, oldHardware)
-		if f.isContested(r.Context()) {
-			r.Error("the share takes itself for a stranger")
-		}
-	})
-}
-
 func TestKernelAnnouncementsLeaveAStrangerItsClients(t *testing.T) {
 	guesttest.Campaign(t)
 	eachFamily(t, func(r *rig) {

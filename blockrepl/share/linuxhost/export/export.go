@@ -26,7 +26,6 @@ type Request struct {
 	Share  gateway.Share
 	Device string        // such as /dev/nbd3
 	Dir    string        // an empty directory of this share, which outlives the process but not a reboot
-	Link   string        // the host's interface to the share's network; "" for a share with a port in place of an address
 	State  gateway.State // what must survive a takeover, and has no place on the volume
 	// IsAllZeroes reports whether the volume has never been written, or holds only zeroes.
 	IsAllZeroes func(ctx context.Context) (bool, error)
@@ -34,7 +33,7 @@ type Request struct {
 
 // Export is a running export.
 type Export interface {
-	// Listener returns where the kernel's server waits for clients.
+	// Listener returns where the export waits for clients.
 	Listener() Listener
 	// Update applies a change of who may use the share, or a new size, which the device has already.
 	Update(ctx context.Context, share gateway.Share) error
@@ -42,14 +41,10 @@ type Export interface {
 	Check() error
 }
 
-// Listener is where a kernel's server waits for clients.
+// Listener is where an export waits for clients.
 type Listener struct {
-	Namespace string // the path of its network namespace; "" for the host's
-	Link      string // the interface in that namespace that gets the floating address
-	// HostLink, if set, is an interface in the host's namespace through which the host's own clients reach the server. It
-	// needs a route to the floating address, and that route must end with the address's lease.
-	HostLink string
-	// Address is where the server listens in that namespace. For a share with a port in place of a floating address it is
-	// on loopback, and package linuxhost relays the connections of allowed clients there.
-	Address netip.AddrPort
+	// Address is the share's floating address and its port, in the host's network. For a share with a port in place of an
+	// address it is on loopback in Namespace, and package linuxhost relays the connections of allowed clients there.
+	Address   netip.AddrPort
+	Namespace string // the path of a network namespace; "" for the host's
 }

@@ -45,16 +45,3 @@ type FileServer interface {
 	// Space is that of gateway.Holding.
 	Space() *client.ShareSpace
 }
-
-// LinkChecker is a Kind that cannot use every interface.
-type LinkChecker interface {
-	// CheckLink returns why the host cannot export a share at this interface. It is cheap enough to repeat every second.
-	CheckLink(name string) error
-}
-
-// Relinker is an Export that may have to replace Listener.Link by another interface with the same name.
-type Relinker interface {
-	// Relink must be called just before each renewal of the address, because a new interface lacks the address. It never
-	// waits for the device.
-	Relink() error
-}

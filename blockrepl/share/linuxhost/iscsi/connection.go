@@ -9,6 +9,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/portal"
 )
 
 // farewellTime is how long a connection remains after one side has closed it, so that the other gets the last bytes.
@@ -46,8 +48,8 @@ func (c *connection) run(ctx context.Context, first pdu) {
 		c.initiator.Close()
 		_ = c.lio.SetDeadline(time.Now())
 	})
-	initiator := socketOf(copying, c.initiator)
-	lio := socketOf(copying, c.lio)
+	initiator := portal.SocketOf(copying, c.initiator)
+	lio := portal.SocketOf(copying, c.lio)
 	requests := stream{from: io.MultiReader(bytes.NewReader(first), initiator), to: lio, session: &c.session,
 		stops:  func(p pdu) bool { return p.isLogin() || p.isReservationCommand() },
 		handle: func(p pdu) error { return c.handleRequest(copying, p) }}

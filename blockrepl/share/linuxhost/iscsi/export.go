@@ -22,7 +22,6 @@ var errWithdrawn = errors.New("the export is being withdrawn")
 type runningExport struct {
 	log       *slog.Logger
 	address   netip.AddrPort
-	link      string
 	blockSize int
 	store     backstore
 	target    target
@@ -41,7 +40,7 @@ type runningExport struct {
 
 func newExport(log *slog.Logger, request export.Request) *runningExport {
 	share := request.Share
-	e := &runningExport{log: log, address: portalOf(share), link: request.Link, blockSize: blockSizeOf(share),
+	e := &runningExport{log: log, address: portalOf(share), blockSize: blockSizeOf(share),
 		store: backstoreOf(share.Serial), target: target(share.Target)}
 	e.share.Store(&share)
 	e.ctx, e.stop = context.WithCancelCause(context.Background())
@@ -84,7 +83,7 @@ func (e *runningExport) start(ctx context.Context, request export.Request) error
 	if err := e.recorder.audit(ctx); err != nil { // proves that the kernel has taken over every reservation
 		return err
 	}
-	listener, err := listen(ctx, e.address)
+	listener, err := portalAt(e.address).Listen(ctx)
 	if err != nil {
 		return err
 	}
@@ -129,7 +128,7 @@ func (e *runningExport) dialTarget(ctx context.Context) (conn *net.TCPConn, err 
 
 // Listener implements export.Export.
 func (e *runningExport) Listener() export.Listener {
-	return export.Listener{Link: e.link, Address: e.address}
+	return export.Listener{Address: e.address}
 }
 
 // Update implements export.Export. A new size needs no work, because LIO asks the device each time. LIO has no unit

@@ -84,7 +84,7 @@ func (k *kind) Check(share gateway.Share) error {
 	if err := checkNotInContainer(); err != nil {
 		return err
 	}
-	err := checkPortFree(portalOf(share))
+	err := portalAt(portalOf(share)).CheckFree()
 	if running := k.find(share.Serial); running != nil && running.address == portalOf(share) {
 		return nil // the share itself has the port
 	}

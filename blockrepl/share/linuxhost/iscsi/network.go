@@ -2,25 +2,20 @@ package iscsi
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"runtime"
-	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/portal"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// dialTimeMax bounds the wait for LIO, whose backlog can be full.
-	dialTimeMax = 15 * time.Second
-	// silenceTimeMax is how long an initiator may acknowledge nothing before its connection ends.
-	silenceTimeMax = 60 * time.Second
-)
+// dialTimeMax bounds the wait for LIO, whose backlog can be full.
+const dialTimeMax = 15 * time.Second
 
 // namespace is the network namespace in which LIO listens. Its only interface is loopback, so nobody can bypass the relay.
 // That interface has the share's address, because LIO names its own address in the answer to a discovery.
@@ -85,53 +80,9 @@ func onOwnThread(f func() error) error {
 	return <-result
 }
 
-// listen opens the port that initiators connect to. The host need not have the address yet.
-func listen(ctx context.Context, address netip.AddrPort) (*net.TCPListener, error) {
-	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
-		var optionErr error
-		err := raw.Control(func(fd uintptr) { optionErr = setListenerOptions(int(fd)) })
-		return errors.Join(err, optionErr)
-	}}
-	config.SetMultipathTCP(false)
-	listener, err := config.Listen(ctx, "tcp", address.String())
-	if err != nil {
-		return nil, explainBind(address, err)
-	}
-	return listener.(*net.TCPListener), nil
-}
-
-func setListenerOptions(fd int) error {
-	return errors.Join(
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
-		unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_FREEBIND, 1), // also for IPv6
-		unix.SetsockoptInt(fd, unix.SOL_TCP, unix.TCP_USER_TIMEOUT, int(silenceTimeMax.Milliseconds())))
-}
-
-// checkPortFree returns an error if listen would fail. It only binds a socket, which hinders nobody.
-func checkPortFree(address netip.AddrPort) error {
-	family := unix.AF_INET6
-	var name unix.Sockaddr = &unix.SockaddrInet6{Addr: address.Addr().As16(), Port: int(address.Port())}
-	if address.Addr().Is4() {
-		family = unix.AF_INET
-		name = &unix.SockaddrInet4{Addr: address.Addr().As4(), Port: int(address.Port())}
-	}
-	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return explainBind(address, err)
-	}
-	defer unix.Close(fd)
-	if err := errors.Join(setListenerOptions(fd), unix.Bind(fd, name)); err != nil {
-		return explainBind(address, err)
-	}
-	return nil
-}
-
-func explainBind(address netip.AddrPort, err error) error {
-	if errors.Is(err, unix.EADDRINUSE) {
-		return fmt.Errorf("%s is taken by another iSCSI target on this host; if that is tgtd, or a portal of targetcli on 0.0.0.0 or [::], "+
-			"give it the host's own address instead", address)
-	}
-	return fmt.Errorf("listen at %s: %w", address, err)
+func portalAt(address netip.AddrPort) portal.Portal {
+	return portal.Portal{Address: address,
+		IfTaken: "another iSCSI target on this host; if that is tgtd, or a portal of targetcli on 0.0.0.0 or [::], give it the host's own address instead"}
 }
 
 // dial connects in the calling thread's network namespace.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/portal"
 )
 
 const (
@@ -17,8 +18,6 @@ const (
 	connectionsMax = 1024
 	// loginsMax bounds those connections from one address that LIO has not admitted, so that a stranger cannot take all.
 	loginsMax = 32
-	// acceptInterval is the pause after a failure to accept, for example for want of file descriptors.
-	acceptInterval = time.Second
 )
 
 // timeLimits end a connection, whose initiator then logs in again and repeats its commands.
@@ -49,39 +48,11 @@ type relay struct {
 
 // run serves the listener until ctx ends. It then resets all connections, and waits for their goroutines.
 func (r *relay) run(ctx context.Context, listener *net.TCPListener) {
-	var connections sync.WaitGroup
-	defer connections.Wait()
-	defer listener.Close()
-	defer context.AfterFunc(ctx, func() { listener.Close() })()
-	slots := make(chan struct{}, connectionsMax)
-	for {
-		initiator, err := listener.AcceptTCP()
-		if err != nil {
-			if pause(ctx, acceptInterval) != nil {
-				return
-			}
-			r.log.Warn("cannot accept an initiator's connection", "err", err)
-			continue
-		}
-		select {
-		case slots <- struct{}{}:
-			connections.Go(func() {
-				r.serve(ctx, initiator)
-				<-slots
-			})
-		default:
-			initiator.Close()
-		}
-	}
+	portal.Serve(ctx, r.log, listener, connectionsMax, r.serve)
 }
 
-// serve ends both connections with a reset, as the kernel does too if the process dies. A normal close would leave unsent
-// replies in the kernel, which could still deliver them after a takeover.
 func (r *relay) serve(ctx context.Context, initiator *net.TCPConn) {
-	defer initiator.Close()
-	defer context.AfterFunc(ctx, func() { initiator.Close() })()
-	_ = initiator.SetLinger(0) // these fail only for a connection that has ended
-	_ = initiator.SetDeadline(time.Now().Add(r.limits.login))
+	_ = initiator.SetDeadline(time.Now().Add(r.limits.login)) // it fails only for a connection that has ended
 	endLogin, ok := r.beginLogin(initiator.RemoteAddr().(*net.TCPAddr).AddrPort().Addr())
 	if !ok {
 		return
@@ -105,9 +76,7 @@ func (r *relay) serve(ctx context.Context, initiator *net.TCPConn) {
 		}
 		return
 	}
-	defer lio.Close()
-	defer context.AfterFunc(ctx, func() { lio.Close() })()
-	_ = lio.SetLinger(0)
+	defer portal.ResetAtEnd(ctx, lio)()
 	c := &connection{relay: r, initiator: initiator, lio: lio, endLogin: endLogin}
 	c.run(ctx, first)
 }

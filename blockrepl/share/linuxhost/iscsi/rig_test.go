@@ -54,7 +54,7 @@ func newRig(g *guesttest.Guest, share gateway.Share) *rig {
 }
 
 func (r *rig) request() export.Request {
-	return export.Request{Share: r.share, Device: r.device, Dir: r.dir, Link: guesttest.Link, State: r.state}
+	return export.Request{Share: r.share, Device: r.device, Dir: r.dir, State: r.state}
 }
 
 func (r *rig) start() {

@@ -110,7 +110,7 @@ func (t target) listen(address netip.AddrPort) error {
 		return err
 	}
 	// LIO has one list of portals for all namespaces, and silently reuses one with the same address.
-	if err := checkPortFree(address); err == nil {
+	if err := portalAt(address).CheckFree(); err == nil {
 		return fmt.Errorf("another of the kernel's iSCSI targets has the portal %s already", address)
 	}
 	return nil

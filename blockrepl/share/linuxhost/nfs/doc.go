@@ -3,6 +3,8 @@
 // Each share has a network namespace, and so an nfsd and a grace period of its own. The host's own nfsd, its exports and
 // its rpcbind are not involved. Clients mount ADDRESS:/, which is the root of the volume's file system. The server's name
 // and the file handles derive from the share's serial, so a takeover looks to a client like a restart of one server.
+// The namespace has only loopback, and clients reach it through a relay: relay.go for a share with an address, and package
+// linuxhost for one with a port.
 //
 // nfsd asks a program who may use the export (access.go), and has it keep the list of the clients that may reclaim their
 // locks after a restart (tracker.go). This package answers both itself. The programs of nfs-utils were rejected because
@@ -24,8 +26,8 @@
 //	pipefs   the pipe through which nfsd asks about its clients
 //	volume   the volume's file system
 //	device   a symbolic link to the device
-//	parent   a symbolic link whose text is the index of the host's interface that has the filters of package uplink
-//	was-*    symbolic links whose text is PATH=VALUE, for each setting of the device that throttling.go has changed
+//	parent   only from 0.6.0 (leftover.go): a symbolic link whose text is the index of the host's interface
+//	was-*    only from 0.6.0: symbolic links whose text is PATH=VALUE, for each changed setting of the device
 //
 // If these mounts end with a container, the kernel stops nfsd and removes the namespace.
 package nfs

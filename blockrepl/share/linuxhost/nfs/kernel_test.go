@@ -276,17 +276,14 @@ func TestKernelServesClientsBehindARouterAndOnItsOwnHost(t *testing.T) {
 			printf 'l set eth0 up\na add 10.8.0.5/24 dev eth0\na add fd08::5/64 dev eth0 nodad\nr add default via 10.8.0.1\nr add default via fd08::1\n' | ip -n far -batch -
 			printf 'a add fd09::1/64 dev lan nodad\nr add default via 10.9.0.2\nr add fd08::/64 via fd09::2\n' | ip -batch -
 			echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter`)
-		for _, tt := range []struct{ address, allow, hostRoute string }{
-			{"10.9.0.201/24", "10.0.0.0/8", "ip address add 10.9.0.1 peer 10.9.0.201/32 dev"},
-			{"fd09::202/64", "fd00::/8", "ip route add fd09::202/128 dev"},
+		for _, tt := range []struct{ address, near, far string }{
+			{"10.9.0.201/24", "10.9.0.1/32", "10.8.0.5/32"},
+			{"fd09::202/64", "fd09::1/128", "fd08::5/128"},
 		} {
 			s := r.newShare(64)
 			s.request.Share.Address = netip.MustParsePrefix(tt.address)
-			s.request.Share.Allow = []netip.Prefix{netip.MustParsePrefix(tt.allow)}
+			s.request.Share.Allow = []netip.Prefix{netip.MustParsePrefix(tt.near), netip.MustParsePrefix(tt.far)}
 			s.serve()
-			s.setAddress(netlink.AddrDel) // the routes must outlast a silence
-			s.setAddress(netlink.AddrAdd)
-			r.Shell("%s %s", tt.hostRoute, s.export.Listener().HostLink)
 			far := testClient{rig: r, name: "far", namespace: "/run/netns/far"}.mount(s)
 			near := testClient{rig: r, name: "near"}.mount(s)
 			rival := r.open(far + "/lock")
@@ -294,14 +291,8 @@ func TestKernelServesClientsBehindARouterAndOnItsOwnHost(t *testing.T) {
 			r.must(tryLock(holder))
 			s.leave()
 			s.serve()
-			r.Shell("%s %s", tt.hostRoute, s.export.Listener().HostLink)
 			r.visit(near, far)
 			r.isLockedAgainst(holder, rival)
 		}
-
-		r.Shell("ip link add taken up type veth peer name unused; ip link add link taken name container type macvlan")
-		s := r.newShare(64)
-		s.request.Link = "taken"
-		s.serve()
 	})
 }

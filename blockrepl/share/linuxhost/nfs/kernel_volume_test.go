@@ -198,7 +198,7 @@ func (stuckState) Store(ctx context.Context, _ []byte) error {
 
 // playGateway is the process that startElsewhere starts.
 func playGateway(text string) {
-	request := export.Request{Link: "lan", State: stuckState{}}
+	request := export.Request{State: stuckState{}}
 	if err := json.Unmarshal([]byte(text), &[]any{&request.Share, &request.Device, &request.Dir}); err != nil {
 		panic(err)
 	}
@@ -247,7 +247,7 @@ func TestKernelWithdrawsWhatAKilledGatewayHasLeft(t *testing.T) {
 		s.serve()
 		s.leave()
 		nothingIsLeft := func() bool {
-			left := r.Shell("grep -l '(nfsd)' /proc/[0-9]*/stat 2>/dev/null || true; ip -br link | grep share || true")
+			left := r.Shell("grep -l '(nfsd)' /proc/[0-9]*/stat 2>/dev/null || true")
 			return left == "" && s.isDeviceFree()
 		}
 		for _, step := range []string{"device", "volume/lost+found", "netns", "pipefs", "nfsd/threads", "pipefs/nfsd/cld"} {
@@ -267,7 +267,7 @@ func TestKernelWithdrawsWhatAKilledGatewayHasLeft(t *testing.T) {
 		// The gateway dies just before or after it has configured nfsd. The kills above hit these moments only by chance.
 		// On Linux 6.12, Withdraw once failed every time if nfsd was not configured.
 		for _, configured := range []bool{false, true} {
-			network, err := makeNetwork(s.dir(), s.request.Share.Address, s.request.Link)
+			network, err := makeNetwork(s.dir(), s.request.Share.Address.Addr())
 			r.must(err)
 			network.close()
 			r.must(mountControlFiles(s.dir()))
@@ -289,6 +289,7 @@ func TestKernelWithdrawsWhatAKilledGatewayHasLeft(t *testing.T) {
 		go client.tryMount(s, "vers=4.2") // it hangs until the guest ends
 		await("storing")
 		kill()
+		s.setAddress(netlink.AddrDel)
 		s.withdraw()
 		if !nothingIsLeft() {
 			r.Fatal("something is left after a kill during an upcall")

@@ -21,7 +21,7 @@ import (
 
 // New returns the Kind for NFS. A process needs only one.
 func New(log *slog.Logger) export.Kind {
-	return &kind{log: log, busy: map[string]chan struct{}{}, servers: map[string]*server{}, trials: map[string]trial{}}
+	return &kind{log: log, busy: map[string]chan struct{}{}, servers: map[string]*server{}}
 }
 
 type kind struct {
@@ -30,9 +30,6 @@ type kind struct {
 	mu      sync.Mutex               // guards the maps, which are by serial
 	busy    map[string]chan struct{} // closed when the share's running Start or Withdraw has ended
 	servers map[string]*server       // those that this process has started, wholly or in part
-
-	trialsMu sync.Mutex       // held during a trial
-	trials   map[string]trial // by the name of the host's interface
 }
 
 // shareDir is the directory of a share. The package's comment lists its entries.
@@ -57,8 +54,10 @@ func (k *kind) Check(share gateway.Share) error {
 	if _, err := parseSerial(share.Serial); err != nil {
 		return err
 	}
-	if k.isThrottled(share.Serial) {
-		return errThrottled
+	if share.Address.IsValid() && k.find(share.Serial) == nil { // otherwise the share itself may have the port
+		if err := portalAt(share.Address.Addr()).CheckFree(); err != nil {
+			return err
+		}
 	}
 	format, err := formatOf(share)
 	if err != nil {
@@ -78,9 +77,6 @@ func (k *kind) Check(share gateway.Share) error {
 		}
 	}
 	modules := []string{"nfsd"}
-	if share.Address.IsValid() {
-		modules = append(modules, "veth")
-	}
 	// Only this list shows a built-in ext4 where there is no modprobe.
 	if known, _ := os.ReadFile("/proc/filesystems"); !slices.Contains(strings.Fields(string(known)), format.name) {
 		modules = append(modules, format.name)
@@ -88,13 +84,10 @@ func (k *kind) Check(share gateway.Share) error {
 	return configfs.LoadModules(modules...)
 }
 
-// isThrottled is true only for the share's holder. During an outage the clients on all hosts may reach their limits of dirty
-// pages, and one of these hosts must still take the share.
-func (k *kind) isThrottled(serial string) bool {
+func (k *kind) find(serial string) *server {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	s := k.servers[serial]
-	return s != nil && s.throttled.Load()
+	return k.servers[serial]
 }
 
 func needProgram(program, debianPackage string) error {
@@ -140,13 +133,17 @@ func (k *kind) Start(ctx context.Context, request export.Request) (export.Export
 	return s, nil
 }
 
+var _ export.ConnectionCloser = (*kind)(nil)
+
+// CloseConnections implements export.ConnectionCloser.
+func (k *kind) CloseConnections(serial, dir string) error {
+	return cutOff(shareDir(dir), k.find(serial))
+}
+
 // Withdraw implements export.Kind.
 func (k *kind) Withdraw(ctx context.Context, serial, dir string) error {
 	return k.runAlone(ctx, serial, func() error {
-		k.mu.Lock()
-		s := k.servers[serial]
-		k.mu.Unlock()
-		if err := withdraw(notice.About(k.log, serial).With("serial", serial), shareDir(dir), s); err != nil {
+		if err := withdraw(notice.About(k.log, serial).With("serial", serial), shareDir(dir), k.find(serial)); err != nil {
 			return err
 		}
 		k.mu.Lock()

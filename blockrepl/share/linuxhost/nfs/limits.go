@@ -7,6 +7,8 @@ const (
 	port = 2049
 	// threads is how many requests of one share run at the same time.
 	threads = 16
+	// connectionsMax bounds the connections to a share with an address. nfsd itself ends those of strangers much earlier.
+	connectionsMax = 4096
 
 	// nfsdLease is the shortest lease that nfsd allows. An idle client of Linux renews it after 5 to 8.3 seconds.
 	nfsdLease = 10 * time.Second
@@ -44,15 +46,10 @@ const (
 	// silenceMax is how long a client may be silent beyond the lease while other clients are served. It then loses its locks,
 	// so that the next takeover does not wait for it. Left alone, nfsd would keep it until another client wants one of its locks.
 	silenceMax = 90 * time.Second
-	// upkeepInterval is how often silent clients are counted, and the host's routes are copied.
+	// upkeepInterval is how often silent clients are counted.
 	upkeepInterval = 10 * time.Second
 	// healthInterval is how often the file system and nfsd are examined.
 	healthInterval = time.Second
-	// tricklesMin is how many samples, one in each healthInterval, must find nfsd held back by dirty pages before the share moves.
-	tricklesMin = 5
-	// reservedPercentMax bounds what the shares reserve of the host's limit of dirty pages, because the other disks need the
-	// rest. Further shares reserve nothing.
-	reservedPercentMax = 10
 	// growRetryInterval is the time between attempts to grow a file system.
 	growRetryInterval = 10 * time.Minute
 

@@ -1,86 +1,57 @@
 package nfs
 
 import (
-	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"math"
 	"net"
 	"net/netip"
 	"os"
-	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/uplink"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
-// The interfaces of the namespace of a share with an address. A share with a port has only loopback.
-const (
-	// shareLink gets the floating address. It is the inner end of the uplink.
-	shareLink = "share0"
-	// localLink is one end of a veth pair. It serves the clients on the gateway's own host, which cannot use the uplink.
-	localLink = "host0"
-)
-
-// network is the network namespace of a share.
+// network is the network namespace of a share. Its only interface is loopback.
 type network struct {
-	address   netip.Prefix // not valid for a share with a port, which also has no links and no uplink
-	parent    int          // the index of the host's interface
-	local     int          // the index of localLink
-	hostLink  string       // the name of the other end of localLink
-	namespace *os.File
-
-	uplinkMu sync.Mutex // guards the next three; taken before mu
-	uplink   *uplink.Uplink
-	share    int // the index of shareLink
-	reviewed time.Time
-	outdated atomic.Bool // the uplink waits for Relink
-
-	inside  *netlink.Handle
-	sockets *os.File // the namespace's table of TCP sockets
-
-	mu      sync.Mutex               // guards routes, allowed, and the reading of sockets
-	routes  map[string]netlink.Route // those that copyRoutes has made, by routeKey
-	allowed []netip.Prefix           // the networks of the clients
+	mu      sync.Mutex // guards the reading of sockets
+	sockets *os.File   // the namespace's table of TCP sockets
 }
 
-func makeNetwork(dir shareDir, address netip.Prefix, parent string) (*network, error) {
-	n := &network{address: address, routes: map[string]netlink.Route{}}
-	err := onOwnThread(func() error { return n.makeNamespace(dir) })
-	if err == nil && address.IsValid() {
-		err = n.makeLinks(dir, parent)
-	}
+// makeNetwork takes the share's address, which is not valid for a share with a port.
+func makeNetwork(dir shareDir, address netip.Addr) (*network, error) {
+	n := &network{}
+	err := onOwnThread(func() (err error) {
+		if err := enterNewNamespace(dir); err != nil {
+			return err
+		}
+		if address.IsValid() {
+			if err := ownAllAddresses(address); err != nil {
+				return err
+			}
+		}
+		table := "/proc/thread-self/net/tcp"
+		if address.Is6() {
+			table += "6"
+		}
+		n.sockets, err = os.Open(table)
+		return err
+	})
 	if err != nil {
-		n.close()
 		return nil, err
 	}
 	return n, nil
 }
 
-func (n *network) close() {
-	if n.uplink != nil {
-		n.uplink.Close()
-	}
-	if n.namespace != nil {
-		n.namespace.Close()
-	}
-	if n.inside != nil {
-		n.inside.Close()
-	}
-	if n.sockets != nil {
-		n.sockets.Close()
-	}
-}
+func (n *network) close() { n.sockets.Close() }
 
-// makeNamespace moves the calling thread into a new namespace.
-func (n *network) makeNamespace(dir shareDir) (err error) {
+var loopback = netlink.LinkAttrs{Index: 1}
+
+// enterNewNamespace moves the calling thread into a new namespace.
+func enterNewNamespace(dir shareDir) error {
 	if err := os.WriteFile(dir.namespace(), nil, 0o600); err != nil {
 		return err
 	}
@@ -90,148 +61,30 @@ func (n *network) makeNamespace(dir shareDir) (err error) {
 	if err := unix.Mount("/proc/thread-self/ns/net", dir.namespace(), "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("mount the network namespace at %s: %w", dir.namespace(), err)
 	}
-	table := "/proc/thread-self/net/tcp"
-	if n.address.Addr().Is6() {
-		table += "6"
-	}
-	if n.sockets, err = os.Open(table); err != nil {
-		return err
-	}
-	if n.inside, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
-		return fmt.Errorf("open netlink: %w", err)
-	}
-	const loopback = 1
-	if err := n.inside.LinkSetUp(linkAt(loopback)); err != nil {
+	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: loopback}); err != nil {
 		return fmt.Errorf("set loopback up: %w", err)
 	}
-	for name, value := range settingsFor(n.address) {
-		// A host without IPv6 lacks the setting that disables it.
-		if err := writeValue("/proc/sys/net/"+name, value); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
 	return nil
 }
 
-// settingsFor returns the sysctls that the namespace needs, whatever it has inherited from the host.
-func settingsFor(address netip.Prefix) map[string]string {
-	settings := map[string]string{}
-	switch {
-	case address.Addr().Is4():
-		settings["ipv6/conf/default/disable_ipv6"] = "1"
-		for _, name := range []string{"rp_filter", "arp_ignore", "arp_filter", "proxy_arp", "forwarding"} {
-			settings["ipv4/conf/all/"+name] = "0"
-			settings["ipv4/conf/default/"+name] = "0"
-		}
-	case address.Addr().Is6():
-		settings["ipv6/conf/all/forwarding"] = "0"
-		for _, name := range []string{"disable_ipv6", "accept_ra", "accept_dad"} {
-			settings["ipv6/conf/default/"+name] = "0"
-		}
-	}
-	return settings
-}
-
-func linkAt(index int) netlink.Link {
-	return &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}
-}
-
-func (n *network) makeLinks(dir shareDir, parentName string) error {
-	parent, err := netlink.LinkByName(parentName)
-	if err != nil {
-		return fmt.Errorf("find the interface %q: %w", parentName, err)
-	}
-	n.parent = parent.Attrs().Index
-	if n.namespace, err = os.Open(dir.namespace()); err != nil {
+// ownAllAddresses allows the relay to connect from any port and any address of the same version as like, in the calling
+// thread's namespace.
+func ownAllAddresses(like netip.Addr) error {
+	if err := writeValue("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0"); err != nil { // also for IPv6
 		return err
 	}
-	if err := os.Symlink(strconv.Itoa(n.parent), dir.parent()); err != nil {
-		return err
-	}
-	if err := n.connect(parent); err != nil {
-		return err
-	}
-	if err := n.makeLocalLink(netlink.NsFd(n.namespace.Fd())); err != nil {
-		return fmt.Errorf("make the interface for this host's own clients: %w", err)
+	all := &net.IPNet{IP: make(net.IP, like.BitLen()/8), Mask: net.CIDRMask(0, like.BitLen())}
+	route := netlink.Route{LinkIndex: loopback.Index, Dst: all, Type: unix.RTN_LOCAL, Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST}
+	if err := netlink.RouteAdd(&route); err != nil {
+		return fmt.Errorf("route all addresses to loopback: %w", err)
 	}
 	return nil
-}
-
-// makeLocalLink gives both ends one hardware address. They then need neither ARP nor neighbor discovery, which would not
-// find an address that belongs to another interface.
-func (n *network) makeLocalLink(namespace netlink.NsFd) (err error) {
-	hardware := net.HardwareAddr{0x02, 0, 0, 0, 0, 0}
-	rand.Read(hardware[1:])
-	attributes := netlink.NewLinkAttrs()
-	attributes.Name = fmt.Sprintf("share%x", []byte(hardware[1:]))
-	attributes.HardwareAddr = hardware
-	pair := netlink.NewVeth(attributes)
-	pair.PeerName = localLink
-	pair.PeerHardwareAddr = hardware
-	pair.PeerNamespace = namespace
-	if err := netlink.LinkAdd(pair); err != nil {
-		return err
-	}
-	n.hostLink = attributes.Name
-	if err := errors.Join(netlink.LinkSetARPOff(pair), netlink.LinkSetUp(pair)); err != nil {
-		return err
-	}
-	if n.local, err = n.setUp(localLink); err != nil {
-		return err
-	}
-	return n.inside.LinkSetARPOff(linkAt(n.local))
-}
-
-func (n *network) setUp(name string) (index int, err error) {
-	link, err := n.inside.LinkByName(name)
-	if err != nil {
-		return 0, err
-	}
-	return link.Attrs().Index, n.inside.LinkSetUp(link)
-}
-
-// removeLinks cuts the namespace off. The kernel would remove the interfaces with the namespace, but only later.
-func removeLinks(dir shareDir) error {
-	var mounted unix.Statfs_t
-	if unix.Statfs(dir.namespace(), &mounted) != nil || mounted.Type != unix.NSFS_MAGIC {
-		return nil
-	}
-	return inNamespace(dir, func() error {
-		for _, name := range []string{shareLink, localLink} {
-			link, err := netlink.LinkByName(name)
-			if err == nil {
-				err = netlink.LinkDel(link)
-			}
-			if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
-				return fmt.Errorf("remove the share's interface %s: %w", name, err)
-			}
-		}
-		return nil
-	})
-}
-
-// removeFilters removes what the uplink has left on the host's interface. It must follow removeLinks.
-func removeFilters(dir shareDir) error {
-	text, err := os.Readlink(dir.parent())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	parent, err := strconv.Atoi(text)
-	if err != nil {
-		return fmt.Errorf("read %s: %w", dir.parent(), err)
-	}
-	if err := uplink.Sweep(parent); err != nil {
-		return err
-	}
-	return removeFile(dir.parent())
 }
 
 // connectionSummary describes the clients' TCP connections in a namespace.
 type connectionSummary struct {
 	established bool // there is one
-	sending     bool // one has bytes that the other end has not acknowledged
+	sending     bool // one has a reply that the relay has not read
 
 	unread map[netip.AddrPort]int // by the client's end of a connection, the bytes that wait for nfsd
 }
@@ -248,13 +101,22 @@ func (n *network) connections() connectionSummary {
 				continue
 			}
 			summary.established = true
-			summary.sending = summary.sending || !strings.HasPrefix(fields[queuesField], "00000000:")
+			summary.sending = summary.sending || holdsReply(fields[localField], fields[queuesField])
 			if client, count := parseUnread(fields[localField], fields[remoteField], fields[queuesField]); count > 0 {
 				summary.unread[client] = count
 			}
 		}
 	}
 	return summary
+}
+
+// holdsReply reads two fields of a line of /proc/net/tcp. Replies wait in the send queue of nfsd's end of a connection, and
+// in the receive queue of the relay's end.
+func holdsReply(local, queues string) bool {
+	if parseEndpoint(local).Port() == port {
+		return !strings.HasPrefix(queues, "00000000:")
+	}
+	return !strings.HasSuffix(queues, ":00000000")
 }
 
 // quietTimes returns how long ago nfsd has last received data, by the client's end of each connection. It takes the share's

@@ -2,7 +2,6 @@ package nfs
 
 import (
 	"maps"
-	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -122,14 +121,5 @@ func TestCheckNamesTheMissingPackage(t *testing.T) {
 	share.FileSystem = "xfs"
 	if err := New(nil).Check(share); err == nil || !strings.Contains(err.Error(), "install the package xfsprogs") {
 		t.Errorf("got %v", err)
-	}
-}
-
-func TestOnlyAClientAtAnAddressOfTheHostIsLocal(t *testing.T) {
-	own := []net.Addr{&net.IPNet{IP: net.IPv4(127, 0, 0, 1), Mask: net.CIDRMask(8, 32)}, &net.IPNet{IP: net.IPv4(10, 0, 0, 1), Mask: net.CIDRMask(24, 32)}}
-	for address, want := range map[string]bool{"10.0.0.1": true, "10.0.0.2": false, "127.0.0.1": false} {
-		if got := hasLocalClient([]nfsdClient{{address: netip.MustParseAddr(address)}}, own); got != want {
-			t.Errorf("%s: local is %v", address, got)
-		}
 	}
 }

@@ -134,7 +134,7 @@ func (s *server) renew(clients []nfsdClient) {
 	defer s.setRenewing(clients, false)
 	ctx, cancel := context.WithTimeout(s.ctx, renewTimeMax)
 	defer cancel()
-	conn, err := dialNfsd(ctx, s.dir)
+	conn, err := dialNfsd(ctx, s.dir, netip.AddrPortFrom(renewalAddress.Addr(), 0), renewalAddress)
 	if err == nil {
 		defer conn.Close()
 		defer context.AfterFunc(ctx, func() { conn.Close() })()

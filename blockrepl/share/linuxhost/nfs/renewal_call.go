@@ -1,11 +1,9 @@
 package nfs
 
 import (
-	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
-	"net"
 	"net/netip"
 )
 
@@ -19,16 +17,6 @@ var renewalAddress = netip.MustParseAddrPort("127.0.0.2:2049")
 
 // lastFragment is set in the length that precedes a message (RFC 5531, section 11).
 const lastFragment = 1 << 31
-
-func dialNfsd(ctx context.Context, dir shareDir) (conn *net.TCPConn, err error) {
-	err = inNamespace(dir, func() (err error) {
-		// For one numeric address, the dialer opens its socket on the calling thread.
-		dialer := net.Dialer{Timeout: dialTimeMax}
-		conn, err = dialer.DialTCP(ctx, "tcp", netip.AddrPortFrom(renewalAddress.Addr(), 0), renewalAddress)
-		return err
-	})
-	return conn, err
-}
 
 // callRenewals renews the clients' leases, and calls answered after each reply.
 func callRenewals(conn io.ReadWriter, clients []nfsdClient, answered func()) error {

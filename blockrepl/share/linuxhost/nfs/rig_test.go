@@ -129,7 +129,7 @@ type testShare struct {
 func (r *rig) newShare(sizeMiB int) *testShare {
 	r.shares++
 	s := &testShare{rig: r, image: fmt.Sprint("/run/image", r.shares), state: &memoryState{}}
-	s.request = export.Request{Dir: fmt.Sprint("/run/share ", r.shares), Link: "lan", State: s.state}
+	s.request = export.Request{Dir: fmt.Sprint("/run/share ", r.shares), State: s.state}
 	s.request.Device = r.Shell("truncate -s %dM %s; losetup --find --show %[2]s", sizeMiB, s.image)
 	s.request.IsAllZeroes = func(context.Context) (bool, error) {
 		var stat unix.Stat_t
@@ -171,13 +171,11 @@ func (s *testShare) setAddress(act func(netlink.Link, *netlink.Addr) error) {
 	if !s.request.Share.Address.IsValid() {
 		return
 	}
-	s.must(inNamespace(s.dir(), func() error {
-		link, err := netlink.LinkByName(shareLink)
-		if err != nil {
-			return err
-		}
-		return act(link, &netlink.Addr{IPNet: ipNetOf(s.request.Share.Address), Flags: unix.IFA_F_NOPREFIXROUTE | unix.IFA_F_NODAD})
-	}))
+	address := s.request.Share.Address
+	link, err := netlink.LinkByName("lan")
+	s.must(err)
+	own := &net.IPNet{IP: address.Addr().AsSlice(), Mask: net.CIDRMask(address.Bits(), address.Addr().BitLen())}
+	s.must(act(link, &netlink.Addr{IPNet: own, Flags: unix.IFA_F_NOPREFIXROUTE | unix.IFA_F_NODAD}))
 }
 
 // withdraw checks that nothing is left, and that the device is free.

@@ -29,6 +29,8 @@ type server struct {
 	volume  *fileSystem
 	network *network
 	access  *access
+	// relay is nil for a share with a port, and until start has succeeded.
+	relay atomic.Pointer[relay]
 
 	ctx  context.Context // ends with Withdraw
 	stop context.CancelFunc
@@ -38,8 +40,6 @@ type server struct {
 	watching sync.WaitGroup
 	resized  chan struct{} // wakes runGrowth
 	space    atomic.Pointer[client.ShareSpace]
-	// throttled is set while the host's dirty pages stop nfsd's writes.
-	throttled atomic.Bool
 
 	mu      sync.Mutex
 	failure error // why the export has stopped working
@@ -72,12 +72,10 @@ func (s *server) start(ctx context.Context) (err error) {
 	if s.volume, err = mountVolume(ctx, s.request, s.dir, s.ledger); err != nil {
 		return err
 	}
-	exempt := s.exemptFromThrottling()
-	if s.network, err = makeNetwork(s.dir, s.request.Share.Address, s.request.Link); err != nil {
+	address := s.request.Share.Address.Addr()
+	if s.network, err = makeNetwork(s.dir, address); err != nil {
 		return err
 	}
-	s.network.setAllowed(s.request.Share.Allow)
-	s.copyRoutes()
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -87,14 +85,15 @@ func (s *server) start(ctx context.Context) (err error) {
 	s.watching.Go(s.runGrace)
 	s.watching.Go(s.runGrowth)
 	s.watching.Go(s.runHealth)
-	s.watching.Go(s.runUplink)
 	s.watching.Go(s.runLeaseWatch)
 	s.watching.Go(s.runBacklogWatch)
 	s.watching.Go(s.runUpkeep)
-	if !exempt {
-		s.watching.Go(s.runThrottlingWatch)
+	if !address.IsValid() {
+		return nil
 	}
-	return nil
+	r, err := startRelay(s.ctx, s.log, s.dir, s.request.Share.Address)
+	s.relay.Store(r)
+	return err
 }
 
 func (s *server) startNfsd() (err error) {
@@ -177,16 +176,10 @@ func (s *server) Check() error {
 
 // Listener implements export.Export.
 func (s *server) Listener() export.Listener {
-	listener := export.Listener{Namespace: s.dir.namespace()}
-	address := s.request.Share.Address
-	if !address.IsValid() {
-		listener.Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), port)
-		return listener
+	if address := s.request.Share.Address; address.IsValid() {
+		return export.Listener{Address: netip.AddrPortFrom(address.Addr(), port)}
 	}
-	listener.Address = netip.AddrPortFrom(address.Addr(), port)
-	listener.Link = shareLink
-	listener.HostLink = s.network.hostLink
-	return listener
+	return export.Listener{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), port), Namespace: s.dir.namespace()}
 }
 
 // Update implements export.Export. The file system grows in the background.
@@ -194,7 +187,6 @@ func (s *server) Update(_ context.Context, share gateway.Share) error {
 	s.mu.Lock()
 	s.leases.lease = share.Lease()
 	s.mu.Unlock()
-	s.network.setAllowed(share.Allow)
 	select {
 	case s.resized <- struct{}{}:
 	default:
@@ -214,7 +206,7 @@ func (s *server) Drain(ctx context.Context) {
 	before, _ := s.volume.activity()
 	for pause(ctx, drainQuietTime) {
 		now, inFlight := s.volume.activity()
-		if now == before && !inFlight && !s.network.connections().sending {
+		if now == before && !inFlight && !s.network.connections().sending && !s.relay.Load().isSending() {
 			return
 		}
 		before = now
@@ -253,26 +245,15 @@ func (s *server) runHealth() {
 	}
 }
 
-// runUpkeep follows the host's routes and the clients' addresses, and expires clients that have been silent for long.
+// runUpkeep follows the clients' addresses, and expires clients that have been silent for long.
 func (s *server) runUpkeep() {
 	var silent silences
 	for pause(s.ctx, upkeepInterval) {
-		s.copyRoutes()
 		clients := listClients(s.dir)
 		s.fail(s.ledger.updateAddresses(s.ctx, clients))
-		s.warnOfLocalIO(clients)
 		silent = silent.after(upkeepInterval, clients)
 		s.expireSilent(clients, silent)
 	}
-}
-
-// copyRoutes only logs an error, because a missing route harms only the clients behind it.
-func (s *server) copyRoutes() {
-	err := s.network.copyRoutes()
-	notice.While(s.log, err != nil, "cannot copy the host's routes", "err", err)
-	unrouted := s.network.unrouted()
-	notice.While(s.log, len(unrouted) > 0, "allowed clients get no answer, because the gateway has no route to them through the share's network",
-		"clients", unrouted, "interface", s.request.Link)
 }
 
 // pause waits, and returns false if ctx has ended.

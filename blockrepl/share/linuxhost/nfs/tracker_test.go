@@ -51,7 +51,7 @@ func TestKernelThatRefusesTheListOfClientsEndsTheExport(t *testing.T) {
 		r.must(err)
 		// The kernel refuses a client without a name. The test sets the ledger itself, because loadLedger refuses that too.
 		s.ledger = &ledger{state: request.State, saved: savedState{Clients: []savedClient{{}}}}
-		s.network, err = makeNetwork(s.dir, request.Share.Address, request.Link)
+		s.network, err = makeNetwork(s.dir, request.Share.Address.Addr())
 		r.must(err)
 
 		startErr := s.startNfsd()

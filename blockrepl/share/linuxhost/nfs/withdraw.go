@@ -16,8 +16,8 @@ import (
 // withdraw removes whatever is mounted in dir. s is nil if an earlier process made it. Each step tolerates that its object
 // was never made, or is gone already.
 func withdraw(log *slog.Logger, dir shareDir, s *server) error {
-	// No client may hear the grants, refusals and errors that follow. The caller has cut off the clients of a relay.
-	if err := removeLinks(dir); err != nil {
+	// No client may hear the grants, refusals and errors that follow.
+	if err := cutOff(dir, s); err != nil {
 		return err
 	}
 	if s != nil {
@@ -42,10 +42,20 @@ func withdraw(log *slog.Logger, dir shareDir, s *server) error {
 	if s != nil {
 		s.closeFiles()
 	}
-	if err := restoreThrottling(dir); err != nil {
+	if err := restoreDevice(dir); err != nil {
 		return err
 	}
-	return errors.Join(removeMounts(log, dir), removeFilters(dir))
+	return removeMounts(log, dir)
+}
+
+// cutOff ends the connections of a share with an address. Package linuxhost ends those of a share with a port. The relay
+// of an earlier process has ended with that process.
+func cutOff(dir shareDir, s *server) error {
+	if s == nil {
+		return removeUplink(dir)
+	}
+	s.relay.Load().close()
+	return nil
 }
 
 // forgetClients spares the next gateway the wait for idle clients that have nothing to reclaim.

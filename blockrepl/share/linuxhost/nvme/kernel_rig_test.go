@@ -58,14 +58,15 @@ type served struct {
 	*target
 	t     *testing.T
 	share gateway.Share
+	link  string
 }
 
 // serve starts a share, and gives the link its address.
 func serve(t *testing.T, k *kind, share gateway.Share, device, link string) *served {
 	t.Helper()
-	running, err := k.Start(t.Context(), export.Request{Share: share, Device: device, Dir: t.TempDir(), Link: link})
+	running, err := k.Start(t.Context(), export.Request{Share: share, Device: device, Dir: t.TempDir()})
 	must(t, err)
-	s := &served{target: running.(*target), t: t, share: share}
+	s := &served{target: running.(*target), t: t, share: share, link: link}
 	s.addAddress()
 	return s
 }

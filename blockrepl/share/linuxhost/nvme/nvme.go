@@ -88,7 +88,7 @@ func (k *kind) Start(ctx context.Context, request export.Request) (export.Export
 	if err := checkBlockSize(request.Device, share); err != nil {
 		return nil, err
 	}
-	t := &target{kind: k, dir: request.Dir, link: request.Link, started: share}
+	t := &target{kind: k, dir: request.Dir, started: share}
 	if err := k.markStarted(share); err != nil {
 		return nil, err
 	}

@@ -20,7 +20,6 @@ import (
 type target struct {
 	kind    *kind
 	dir     string
-	link    string
 	started gateway.Share // as Start got it
 
 	// kind.mu guards these.
@@ -34,7 +33,7 @@ var _ export.LateListener = (*target)(nil)
 
 // Listener implements export.Export.
 func (t *target) Listener() export.Listener {
-	return export.Listener{Link: t.link, Address: listenAddress(t.started.Address.Addr())}
+	return export.Listener{Address: listenAddress(t.started.Address.Addr())}
 }
 
 // Listen implements export.LateListener. The socket outlives the address, so it serves again when the address returns.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 const blockBytes = 4096
 
 func (l *lab) hold(name string) {
-	l.Must(l.Operator(0).Bookmark(l.T.Context(), l.Volume.Name, client.BookmarkRequest{Name: name, Hold: true, Existing: true}))
+	l.Must(l.Operator(0).Snapshot(l.T.Context(), l.Volume.Name, client.SnapshotRequest{Name: name, Hold: true, Existing: true}))
 }
 
 // rot damages blocks of an image.
@@ -89,7 +90,7 @@ func TestSnapshotIsMendedBlockByBlockBeforeAResync(t *testing.T) {
 				l.Must(nil, l.Forget(0, "c", true))
 				l.write(0, 1<<20)
 				l.outrun()
-				l.Await(0, "aware of the damage", func(s client.VolumeStatus) bool { return s.Bookmarks != nil })
+				l.Await(0, "aware of the damage", func(s client.VolumeStatus) bool { return s.Snapshots != nil })
 				l.Start(2)
 				time.Sleep(time.Minute)
 				l.awaitInSync(0, 2)
@@ -128,27 +129,24 @@ func TestMissingSnapshotIsFetchedAroundADamagedBlock(t *testing.T) {
 	})
 }
 
-// Bug: the resync of the only other copy waited for good if a held snapshot could not be fetched.
-func TestHeldSnapshotKeepsNoVolumeAtOneCopy(t *testing.T) {
+// Bug: after five minutes at one copy, the resync gave up even a held snapshot.
+func TestResyncOfTheSecondCopyWaitsUntilAPersonRemovesTheSnapshot(t *testing.T) {
 	for _, route := range []string{transfer.PageRoute.Path, transfer.ReportRoute.Path} {
 		inLab(t, keepLittle, func(l *lab) {
 			l.soleHolder()
-			l.hold("old")
 			l.exclude(1)
-			l.returnUnfetched(func() {
-				l.outrun()
-				time.Sleep(2 * time.Minute) // this time does not count
-			})
+			l.returnUnfetched(l.outrun)
 			l.Servers[2].Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
-				if c.Path == route {
+				if c.Path == route || c.Path == transfer.PageRoute.Path {
 					return errors.New("not now")
 				}
 				return serve()
 			})
-			if time.Sleep(4 * time.Minute); slices.Contains(l.Status(0).InSync, "c") {
-				t.Fatalf("without %s: the resync did not wait", route)
+			time.Sleep(15 * time.Minute)
+			if st := l.Status(0); slices.Contains(st.InSync, "c") || !strings.Contains(st.Next, "blockrepl snapshot remove "+l.Volume.Name+"@old") {
+				t.Fatalf("without %s: %v are in sync, and the advice is %q", route, st.InSync, st.Next)
 			}
-			time.Sleep(90 * time.Second)
+			l.remove(0, "old")
 			l.awaitInSync(0, 2)
 		})
 	}

@@ -34,7 +34,7 @@ func TestResyncedCopyKnowsWhatItLacksBeforeItIsInSync(t *testing.T) {
 		}
 		l.Start(1)
 		l.awaitInSync(0, 1)
-		if got := l.Status(1).Bookmarks; got == nil || got.Missing != 1 {
+		if got := l.Status(1).Snapshots; got == nil || got.Missing != 1 {
 			t.Errorf("b is in sync and reports %+v, want one missing snapshot", got)
 		}
 	})
@@ -49,26 +49,31 @@ func (l *lab) returnUnfetched(whileAway func()) {
 	l.Hide(2, transfer.PageRoute.Path)
 }
 
-// Bug: after five minutes in which no copy could fetch it, the resync dropped a held snapshot too.
-func TestResyncGivesUpOnlyASnapshotWithoutAHold(t *testing.T) {
-	for _, held := range []bool{true, false} {
-		inLab(t, keepLittle, func(l *lab) {
-			l.soleHolder()
-			if held {
-				l.Must(l.Operator(0).Bookmark(l.T.Context(), l.Volume.Name, client.BookmarkRequest{Name: "old", Hold: true, Existing: true}))
+// Bug: the volume was healthy before a new copy had the snapshots, so replacing the servers in turn lost them.
+func TestVolumeIsDegradedUntilANewCopyHasTheSnapshots(t *testing.T) {
+	inLab(t, nil, func(l *lab) {
+		l.write(0, 8192)
+		l.take(0, "old")
+		l.write(0, 8192)
+		for _, i := range []int{0, 2} {
+			l.Hide(i, transfer.PageRoute.Path)
+		}
+		l.renew(1)
+		for range 100 { // from the first moment, and before a failing fetch has advice
+			if st := l.Status(0); st.State != client.StateDegraded {
+				t.Fatalf("the master is %s", st.State)
 			}
-			l.returnUnfetched(l.outrun)
-			time.Sleep(6 * time.Minute)
-			if resynced := slices.Contains(l.Status(0).InSync, "c"); resynced == held {
-				t.Fatalf("held: %v, resynced: %v", held, resynced)
+			if st := l.Status(1); st.State == client.StateHealthy {
+				t.Fatalf("b is healthy, and lacks %+v", st.Snapshots)
 			}
-			if held {
-				l.servePages(2, 1000)
-				l.awaitInSync(0, 2)
-				l.wantAll(0)
-			}
-		})
-	}
+			time.Sleep(10 * time.Millisecond)
+		}
+		l.servePages(0, 1000)
+		l.AwaitHealthy(0)
+		if len(l.Vol(1).PointInTime().Snapshots()) != 1 {
+			t.Error("the master is healthy before b has the snapshot")
+		}
+	})
 }
 
 // Bug: only a resync for lack of kept records waited.
@@ -84,22 +89,6 @@ func TestResyncForAnUnreadableRecordWaitsForASnapshotToo(t *testing.T) {
 		if slices.Contains(l.Status(0).InSync, "c") {
 			t.Fatal("c is in sync, although no other copy has its snapshot")
 		}
-		l.servePages(2, 1000)
-		l.awaitInSync(0, 2)
-		l.wantAll(0)
-	})
-}
-
-// Bug: once a resync had waited for five minutes, the shortest absence of the second copy cost the held snapshot.
-func TestRebootOfTheSecondCopyCostsNoHeldSnapshot(t *testing.T) {
-	inLab(t, keepLittle, func(l *lab) {
-		l.soleHolder()
-		l.hold("old")
-		l.returnUnfetched(l.outrun)
-		time.Sleep(6 * time.Minute)
-		l.exclude(1)
-		time.Sleep(time.Minute)
-		l.Start(1)
 		l.servePages(2, 1000)
 		l.awaitInSync(0, 2)
 		l.wantAll(0)
@@ -139,7 +128,7 @@ func TestTwoCopiesWithoutTheListDoNotVouchForEachOther(t *testing.T) {
 			t.Fatal("b or c trusts its empty list")
 		}
 		l.Must(l.Promote(1, replica.Promote{}))
-		l.AwaitHealthy(0, 1, 2)
+		l.Await(1, "leading all", func(s client.VolumeStatus) bool { return s.Role == "master" && s.State == client.StateHealthy })
 		l.Stop(0, false)
 		l.Must(nil, l.Forget(1, "a", true))
 		l.Await(1, "naming a", func(s client.VolumeStatus) bool { return strings.Contains(s.Reason, "only a may have their list") })

@@ -17,7 +17,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
@@ -86,7 +85,7 @@ func (l *lab) awaitInSync(master, i int) {
 func (l *lab) wantAll(i int) {
 	l.T.Helper()
 	own := l.Vol(i).PointInTime()
-	l.Await(i, "with all snapshots", func(s client.VolumeStatus) bool { return s.Bookmarks == nil && len(own.Snapshots()) == len(l.held) })
+	l.Await(i, "with all snapshots", func(s client.VolumeStatus) bool { return s.Snapshots == nil && len(own.Snapshots()) == len(l.held) })
 	for _, b := range own.Snapshots() {
 		v, err := own.LookAt(l.T.Context(), b.Seq)
 		if err != nil {
@@ -116,7 +115,7 @@ func (l *lab) eventsOf(i int, kind client.EventKind) []client.StateChange {
 }
 
 func (l *lab) remove(i int, name string) {
-	l.Must(l.Operator(i).Bookmark(l.T.Context(), l.Volume.Name, client.BookmarkRequest{Name: name, Remove: true}))
+	l.Must(l.Operator(i).Snapshot(l.T.Context(), l.Volume.Name, client.SnapshotRequest{Name: name, Remove: true}))
 	delete(l.held, name)
 }
 
@@ -130,7 +129,7 @@ func TestNewCopyGetsSnapshotsWithTheirChangesAndHolds(t *testing.T) {
 			l.conn.Write(4<<20, l.now[:4096]) // the same bytes each time, which only a list of writes shows
 			copy(l.now[4<<20:], l.now[:4096])
 		}
-		l.Must(l.Operator(0).Bookmark(l.T.Context(), l.Volume.Name, client.BookmarkRequest{Name: "m3", Hold: true, Existing: true}))
+		l.Must(l.Operator(0).Snapshot(l.T.Context(), l.Volume.Name, client.SnapshotRequest{Name: "m3", Hold: true, Existing: true}))
 		l.renew(1)
 		l.write(7<<20, 8192)
 		l.wantAll(1)
@@ -158,7 +157,9 @@ func TestFetchContinuesAfterARestartAndFromAnotherServer(t *testing.T) {
 		l.Hide(0, transfer.PageRoute.Path)
 		l.servePages(2, 4)
 		l.renew(1)
-		st := l.Await(1, "stuck", func(s client.VolumeStatus) bool { return s.State == client.StateDegraded && s.Bookmarks != nil })
+		st := l.Await(1, "stuck", func(s client.VolumeStatus) bool {
+			return s.State == client.StateDegraded && s.Next != "" && s.Snapshots != nil
+		})
 		if !strings.Contains(st.Reason, "snapshot old cannot be fetched") || len(l.Vol(1).PointInTime().Snapshots()) > 0 {
 			l.T.Errorf("with a part of the snapshot: %q, %+v", st.Reason, l.Vol(1).PointInTime().Snapshots())
 		}
@@ -187,13 +188,13 @@ func (l *lab) soleHolder() {
 func (l *lab) loseSnapshotsOnAAndB() {
 	l.Hide(0, transfer.PageRoute.Path)
 	l.renew(1)
-	l.Await(1, "aware of it", func(s client.VolumeStatus) bool { return s.Bookmarks != nil })
+	l.Await(1, "aware of it", func(s client.VolumeStatus) bool { return s.Snapshots != nil })
 	l.Stop(0, false)
 	l.offline(0, func(j *journal.Journal, id record.VolumeID) error { return j.DropVolume(datadir.SnapshotLogID(id)) })
 	l.Start(0)
 	l.awaitInSync(0, 1)
 	l.conn = l.Connect(0, "db1")
-	l.Await(0, "aware of it", func(s client.VolumeStatus) bool { return s.Bookmarks != nil })
+	l.Await(0, "aware of it", func(s client.VolumeStatus) bool { return s.Snapshots != nil })
 }
 
 // offline changes the journal of a stopped server.
@@ -211,24 +212,24 @@ func TestLostSnapshotIsReportedUntilItIsRemoved(t *testing.T) {
 		l.soleHolder()
 		l.exclude(2)
 		l.Await(0, "naming c", func(s client.VolumeStatus) bool { return strings.Contains(s.Reason, "only c may have") })
-		if time.Sleep(time.Minute); len(l.eventsOf(0, client.EventBookmarkLost)) > 0 {
+		if time.Sleep(time.Minute); len(l.eventsOf(0, client.EventSnapshotLost)) > 0 {
 			l.T.Error("a snapshot counts as lost while its server is only away")
 		}
 		l.Must(nil, os.RemoveAll(l.Options(2).DataDir))
 		l.Start(2)
 		lost := func(s client.VolumeStatus) bool {
-			return s.State == client.StateDegraded && s.Bookmarks != nil && slices.Equal(s.Bookmarks.Lost, []string{"old"}) && len(s.InSync) == 3
+			return s.State == client.StateDegraded && s.Snapshots != nil && slices.Equal(s.Snapshots.Lost, []string{"old"}) && len(s.InSync) == 3
 		}
 		l.Await(0, "reporting the loss", lost)
-		if time.Sleep(time.Minute); len(l.eventsOf(0, client.EventBookmarkLost)) != 1 {
-			l.T.Errorf("events: %+v", l.eventsOf(0, client.EventBookmarkLost))
+		if time.Sleep(time.Minute); len(l.eventsOf(0, client.EventSnapshotLost)) != 1 {
+			l.T.Errorf("events: %+v", l.eventsOf(0, client.EventSnapshotLost))
 		}
 		l.Stop(0, false)
 		l.Start(0)
 		for i := range 3 {
 			l.Await(i, "reporting the loss", lost)
 		}
-		if list, err := l.Operator(1).Bookmarks(l.T.Context(), l.Volume.Name); err != nil || len(list.Bookmarks) != 1 || !list.Bookmarks[0].Lost {
+		if list, err := l.Operator(1).Snapshots(l.T.Context(), l.Volume.Name); err != nil || len(list.Snapshots) != 1 || !list.Snapshots[0].Lost {
 			l.T.Errorf("the list is %+v: %v", list, err)
 		}
 		l.remove(1, "old")
@@ -246,26 +247,43 @@ func TestRemovingTheLastHolderNamesItsSnapshot(t *testing.T) {
 		if text, err := remove(client.MemberRequest{Server: "b", DryRun: true}); err != nil || strings.Contains(text, "bookmark") {
 			l.T.Errorf("dry run for b: %s", text)
 		}
-		for _, q := range []client.MemberRequest{{Server: "c", DryRun: true}, {Server: "c"}, {Server: "c", Yes: true}} {
-			if text, err := remove(q); !strings.Contains(text, "snapshot old") || (err == nil) != (q.DryRun || q.Yes) {
+		for _, q := range []client.MemberRequest{{Server: "c", DryRun: true}, {Server: "c"}, {Server: "c", Yes: true}, {Server: "c", AcceptLoss: true}} {
+			if text, err := remove(q); !strings.Contains(text, "snapshot old") || (err == nil) != (q.DryRun || q.AcceptLoss) {
 				l.T.Errorf("%+v: %s", q, text)
 			}
 		}
 	})
 }
 
-// --yes is also needed to leave a single copy, and gave up a held snapshot on the way.
+// Bug: the removal of a server that was off needed no flag, although only that server had a snapshot.
+func TestLastHolderNeedsAFlagForItsRemovalWhileOff(t *testing.T) {
+	inLab(t, nil, func(l *lab) {
+		l.soleHolder()
+		time.Sleep(5 * time.Second) // until the copies have polled
+		if only := l.Status(0).Findings[0].OnlyOn; !slices.Equal(only, []string{"c"}) {
+			l.T.Errorf("the snapshot is only on %v, want c", only)
+		}
+		l.exclude(2)
+		_, err := l.Operator(0).Member(l.T.Context(), l.Volume.Name, client.MemberRequest{Server: "c", Yes: true})
+		if err == nil || !strings.Contains(err.Error(), "--accept-loss") {
+			l.T.Fatalf("got %v, want a refusal", err)
+		}
+		l.Must(l.Operator(0).Member(l.T.Context(), l.Volume.Name, client.MemberRequest{Server: "c", AcceptLoss: true}))
+	})
+}
+
 func TestLastHolderOfAHeldSnapshotStaysUntilThatIsRemoved(t *testing.T) {
 	inLab(t, nil, func(l *lab) {
 		l.soleHolder()
-		l.Must(l.Operator(0).Bookmark(l.T.Context(), l.Volume.Name, client.BookmarkRequest{Name: "old", Hold: true, Existing: true}))
+		l.Must(l.Operator(0).Snapshot(l.T.Context(), l.Volume.Name, client.SnapshotRequest{Name: "old", Hold: true, Existing: true}))
 		l.Await(2, "with the hold", func(client.VolumeStatus) bool { return l.Vol(2).PointInTime().Snapshots()[0].Hold })
 		for _, role := range []string{"", client.RoleWitness} {
-			_, err := l.Operator(0).Member(l.T.Context(), l.Volume.Name, client.MemberRequest{Server: "c", Role: role, Yes: true})
+			_, err := l.Operator(0).Member(l.T.Context(), l.Volume.Name, client.MemberRequest{Server: "c", Role: role, Yes: true, AcceptLoss: true})
 			if err == nil || !strings.Contains(err.Error(), "held snapshot old") {
 				l.T.Fatalf("role %q: %v", role, err)
 			}
 		}
+		l.Must(l.Operator(0).Snapshot(l.T.Context(), l.Volume.Name, client.SnapshotRequest{Name: "old", Existing: true}))
 		l.remove(0, "old")
 		l.Must(l.Operator(0).Member(l.T.Context(), l.Volume.Name, client.MemberRequest{Server: "c", Yes: true}))
 	})
@@ -288,10 +306,10 @@ func TestWitnessListsOnlyTheSnapshotsOfTheCopies(t *testing.T) {
 		if len(line.Snapshots()) != 1 {
 			l.T.Fatal("the witness has no stale snapshot, so the test shows nothing")
 		}
-		if list := line.AllSnapshots(l.T.Context()); len(list.Bookmarks)+len(list.Missing) > 0 {
+		if list := line.AllSnapshots(l.T.Context()); len(list.Snapshots)+len(list.Missing) > 0 {
 			l.T.Errorf("the witness lists %+v", list)
 		}
-		if line.IsStale(l.T.Context(), &client.BookmarkList{Silent: map[string]string{"b": "no link"}}) {
+		if line.IsStale(l.T.Context(), &client.VolumeSnapshots{Silent: map[string]string{"b": "no link"}}) {
 			l.T.Error("the witness doubts the master's list")
 		}
 	})
@@ -330,7 +348,7 @@ func TestServerThatWasAwayRevivesNoSnapshot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inLab(t, keepLittle, func(l *lab) {
 				l.take(0, "removed")
-				l.Must(l.Operator(0).Bookmark(l.T.Context(), l.Volume.Name, client.BookmarkRequest{Name: "expired", KeepSeconds: 100}))
+				l.Must(l.Operator(0).Snapshot(l.T.Context(), l.Volume.Name, client.SnapshotRequest{Name: "expired", KeepSeconds: 100}))
 				l.take(0, "kept")
 				time.Sleep(time.Second)
 				l.exclude(2)
@@ -343,8 +361,8 @@ func TestServerThatWasAwayRevivesNoSnapshot(t *testing.T) {
 				l.AwaitHealthy(0, 1, 2)
 				time.Sleep(10 * time.Second)
 				for i := range 3 {
-					if list := l.Vol(i).PointInTime().OwnSnapshots(); len(list.Bookmarks) != 1 || len(list.Missing) > 0 {
-						l.T.Errorf("server %s has %+v, and misses %+v", l.Addrs[i].ID, list.Bookmarks, list.Missing)
+					if list := l.Vol(i).PointInTime().OwnSnapshots(); len(list.Snapshots) != 1 || len(list.Missing) > 0 {
+						l.T.Errorf("server %s has %+v, and misses %+v", l.Addrs[i].ID, list.Snapshots, list.Missing)
 					}
 				}
 			})
@@ -426,35 +444,6 @@ func TestMasterBorrowsTheRecordsThatAReturningServerLacks(t *testing.T) {
 			l.T.Errorf("c was resynced: %+v", resyncs)
 		}
 		l.WantVolume(l.now, 0, 1, 2)
-		l.wantAll(2)
-	})
-}
-
-func TestSnapshotDroppedForSpaceReturnsOnlyWhenThereIsSpace(t *testing.T) {
-	var free atomic.Int64 // on c
-	free.Store(1 << 40)
-	inLab(t, func(c *servertest.Cluster) {
-		c.Change = func(o *server.Options) {
-			if open := o.OpenJournal; o.ID == c.Addrs[2].ID {
-				o.OpenJournal = func(o journal.Options) (*journal.Journal, error) {
-					o.FreeBytes = func() (int64, error) { return free.Load(), nil }
-					return open(o)
-				}
-			}
-		}
-	}, func(l *lab) {
-		l.write(0, 2<<20)
-		l.take(0, "old")
-		l.write(0, 2<<20)
-		l.wantAll(2)
-		free.Store(64 << 20)
-		l.Await(2, "short of space", func(s client.VolumeStatus) bool {
-			return s.State == client.StateDegraded && strings.Contains(s.Next, "free space") && len(l.Vol(2).PointInTime().Snapshots()) == 0
-		})
-		if time.Sleep(time.Minute); len(l.eventsOf(2, client.EventBookmarkGone)) != 1 || l.Vol(2).SnapshotTransfer().Received() > 0 {
-			l.T.Errorf("c fetched %d bytes, and dropped %+v", l.Vol(2).SnapshotTransfer().Received(), l.eventsOf(2, client.EventBookmarkGone))
-		}
-		free.Store(1 << 40)
 		l.wantAll(2)
 	})
 }

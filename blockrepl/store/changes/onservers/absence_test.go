@@ -85,11 +85,7 @@ func inLab(t *testing.T, size int64, powerCuts bool, f func(*testing.T, *lab)) {
 		} else {
 			l.Cluster = servertest.NewMemCluster(t, 3, watch)
 		}
-		defer func() {
-			for i := range l.Servers {
-				l.Kill(i)
-			}
-		}()
+		defer l.KillAll()
 		l.Volume.Size = size
 		l.Volume.Keep = 1
 		l.Volume.OnDegraded = roster.Majority

@@ -75,7 +75,8 @@ func (r *Rack) Swap(a, b string) {
 
 // Drive is a simulated disk with an in-memory file system.
 type Drive struct {
-	size int64
+	size  int64
+	extra int64 // see Magnified
 
 	mu       sync.Mutex
 	mem      *vfs.MemFS
@@ -95,6 +96,16 @@ func (d *Drive) Crashable() *Drive {
 	return d
 }
 
+// Magnified makes each byte of an image take factor bytes of a drive that is still empty, so that a test can fill a large
+// drive with little memory. An image takes space up to its last written byte.
+func (d *Drive) Magnified(factor int64) *Drive {
+	d.extra = factor - 1
+	return d
+}
+
+// spaceOf returns the space that an image of that length takes.
+func (d *Drive) spaceOf(length int64) int64 { return length + d.extra*length }
+
 // CutPower simulates a power cut. keep is the percentage of the unsynced data that survives. Files that were open no
 // longer reach the drive.
 func (d *Drive) CutPower(keep int, rng *rand.Rand) {
@@ -103,7 +114,7 @@ func (d *Drive) CutPower(keep int, rng *rand.Rand) {
 
 // Synced returns a new drive with all that a crashable drive has synced so far.
 func (d *Drive) Synced() (old *Drive) {
-	d.set(func() { old = &Drive{size: d.size, mem: d.mem.CrashClone(vfs.CrashCloneCfg{})} })
+	d.set(func() { old = &Drive{size: d.size, extra: d.extra, mem: d.mem.CrashClone(vfs.CrashCloneCfg{})} })
 	return old
 }
 
@@ -211,7 +222,7 @@ func (d *Drive) Images() map[string]int64 {
 func (d *Drive) used() int64 {
 	bytes := d.JournalBytes()
 	for _, n := range d.Images() {
-		bytes += n
+		bytes += d.spaceOf(n)
 	}
 	return bytes
 }
@@ -244,35 +255,52 @@ func (d *Drive) enter(changes bool, kind reach) (err error) {
 	return err
 }
 
-// file is an open file on a drive.
+// file is an open file on a drive. Like an os.File, it may be closed while a call hangs.
 type file struct {
 	datadir.File
 	d    *Drive
 	kind reach
+
+	mu     sync.RWMutex
+	closed bool
 }
 
-func (f file) ReadAt(p []byte, off int64) (int, error) {
-	if err := f.d.enter(false, f.kind); err != nil {
+// use runs a call once the drive lets it pass.
+func (f *file) use(changes bool, call func() (int, error)) (int, error) {
+	if err := f.d.enter(changes, f.kind); err != nil {
 		return 0, err
 	}
-	return f.File.ReadAt(p, off)
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	if f.closed {
+		return 0, fs.ErrClosed
+	}
+	return call()
 }
 
-func (f file) WriteAt(p []byte, off int64) (int, error) {
-	if err := f.d.enter(true, f.kind); err != nil {
-		return 0, err
-	}
-	if st, err := f.File.(vfs.File).Stat(); err == nil && off+int64(len(p)) > st.Size() && off+int64(len(p))-st.Size() > f.d.free() {
-		return 0, syscall.ENOSPC
-	}
-	return f.File.WriteAt(p, off)
+func (f *file) ReadAt(p []byte, off int64) (int, error) {
+	return f.use(false, func() (int, error) { return f.File.ReadAt(p, off) })
 }
 
-func (f file) Sync() error {
-	if err := f.d.enter(false, f.kind); err != nil {
-		return err
-	}
-	return f.File.Sync()
+func (f *file) WriteAt(p []byte, off int64) (int, error) {
+	return f.use(true, func() (int, error) {
+		if st, err := f.File.(vfs.File).Stat(); err == nil && off+int64(len(p)) > st.Size() && off+int64(len(p))-st.Size() > f.d.free() {
+			return 0, syscall.ENOSPC
+		}
+		return f.File.WriteAt(p, off)
+	})
+}
+
+func (f *file) Sync() error {
+	_, err := f.use(false, func() (int, error) { return 0, f.File.Sync() })
+	return err
+}
+
+func (f *file) Close() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.closed = true
+	return f.File.Close()
 }
 
 // Host returns a disks.Host with the rack's drives, which passes all other paths to data. It simulates a symbolic link
@@ -352,9 +380,9 @@ func (h host) open(path string, changes bool, open func(datadir.Files, string) (
 		return f, err
 	}
 	if strings.HasSuffix(path, ".img") {
-		return file{f, d, dataCalls}, nil
+		return &file{File: f, d: d, kind: dataCalls}, nil
 	}
-	return file{f, d, reachOf(rest)}, nil
+	return &file{File: f, d: d, kind: reachOf(rest)}, nil
 }
 
 func (h host) Free(path string) (int64, error) {
@@ -386,6 +414,9 @@ func (h host) Stat(path string) (length, allocated int64, err error) {
 		}
 		return st.Size(), nil
 	})
+	if d, _ := h.on(path); d != nil && strings.HasSuffix(path, ".img") {
+		return length, d.spaceOf(length), err
+	}
 	return length, length, err
 }
 

@@ -45,7 +45,10 @@ func TestRebuildAndOtherWorkNeverGetTheSameSpace(t *testing.T) {
 // Bug: a disk that hovered at its reserve caused two events with each trim of the journal.
 func TestDiskAtItsReserveIsReportedOnce(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
-		hit, _ := l.two(time.Hour)
+		const hit = "d0"
+		l.startTagged() // or the copy would leave the crowded disk
+		l.written("v", hit)
+		time.Sleep(time.Second) // the writes are applied
 		fill := func(free int64) {
 			l.drives[hit].Fill(free)
 			time.Sleep(time.Second)

@@ -321,7 +321,7 @@ func TestWithoutHealingACopyWaitsUntilItsDiskIsDrainedOrReplaced(t *testing.T) {
 			}
 			if replaced {
 				fresh := l.rack.Add(pathOf(hit), driveBytes)
-				if d := l.state(hit, disks.Missing); !strings.HasSuffix(d.Next.Text, "touch "+pathOf(hit)+"/blockrepl-replace") || fresh.Changes() > 0 {
+				if d := l.state(hit, disks.Missing); !strings.HasSuffix(d.Next.Text, "blockrepl disk replace "+pathOf(hit)) || fresh.Changes() > 0 {
 					t.Fatalf("next: %q; %d changes to the new disk", d.Next.Text, fresh.Changes())
 				}
 				l.Must(fresh.Files().Create("/blockrepl-replace"))
@@ -394,7 +394,7 @@ func TestImageOfADeletedVolumeGoesWhenItsDiskAnswers(t *testing.T) {
 		uuid := l.status(1, "hit").UUID
 		l.Must(l.Operator(0).Remove(t.Context(), "hit", client.RemoveRequest{}))
 		l.await("a has removed it", func() bool { return l.Servers[0].Volume("hit") == nil && len(l.Servers[0].Lifecycle().Removed()) == 1 })
-		l.Must(l.Operator(0).Remove(t.Context(), "hit~"+uuid[:8], client.RemoveRequest{}))
+		l.Must(l.Operator(0).Remove(t.Context(), "hit~"+uuid[:8], client.RemoveRequest{AcceptLoss: true}))
 		l.Kill(0)
 		l.Start(0)
 		l.repair(hit)
@@ -473,7 +473,7 @@ func TestCloneAndRestoredVolumeStayOnTheDisks(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
 		hit, _ := l.two(0)
 		op := l.Operator(0)
-		l.Must(op.Bookmark(t.Context(), "hit", client.BookmarkRequest{Name: "b"}))
+		l.Must(op.Snapshot(t.Context(), "hit", client.SnapshotRequest{Name: "b"}))
 		l.Must(op.Clone(t.Context(), "hit", client.CloneRequest{At: "b", To: "clone"}, nil))
 		l.holds("clone", "hit")
 		l.Must(op.Remove(t.Context(), "hit", client.RemoveRequest{}))
@@ -490,7 +490,7 @@ func TestCloneAndRestoredVolumeStayOnTheDisks(t *testing.T) {
 func TestCloneIsRebuiltLikeAnyCopy(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
 		l.two(20 * time.Second)
-		l.Must(l.Operator(0).Bookmark(t.Context(), "hit", client.BookmarkRequest{Name: "b"}))
+		l.Must(l.Operator(0).Snapshot(t.Context(), "hit", client.SnapshotRequest{Name: "b"}))
 		l.Must(l.Operator(0).Clone(t.Context(), "hit", client.CloneRequest{At: "b", To: "clone"}, nil))
 		l.holds("clone", "hit")
 		disk := l.diskOf("clone")

@@ -3,6 +3,7 @@ package disks_test
 import (
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -66,5 +67,27 @@ func TestDiskCannotBePulledWhileItsDriveIsInUse(t *testing.T) {
 			t.Errorf("a disk beside the data directory: %+v", stays)
 		}
 		l.Kill(0)
+	})
+}
+
+// Bug: the copy on the dead disk counted as one side of a split brain, so it never left its server.
+func TestReplacedCopyOnADeadDiskLeavesAfterAForcedPromotion(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		ctx := t.Context()
+		l.tables = l.tables[:1]
+		l.Start(0, 1, 2)
+		l.linked()
+		l.Must(l.Operator(0).Create(ctx, "v", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}}))
+		l.write(0, "v", "first")
+		l.drives["d0"].Fail()
+		l.state("d0", disks.Failed)
+		l.await("b is promoted", func() bool {
+			_, err := l.Operator(1).Promote(ctx, "v", client.PromoteRequest{OldMasterDead: true})
+			return err == nil
+		})
+		l.Must(nil, l.set().SetDraining("d0", true))
+		l.await("c has replaced a", func() bool { return slices.Equal(l.status(1, "v").Members, []string{"b", "c"}) })
+		l.await("a has set its copy aside", func() bool { return l.Servers[0].Volume("v") == nil })
+		l.reads(2, "v", "first")
 	})
 }

@@ -2,6 +2,9 @@ package disks_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 )
 
@@ -19,7 +23,7 @@ func (l *lab) snapshotOnlyOnA(servers ...int) {
 	time.Sleep(5 * time.Second) // until the links are up
 	l.Must(op(0).Create(ctx, "v", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}))
 	l.write(0, "v", "old")
-	l.Must(op(0).Bookmark(ctx, "v", client.BookmarkRequest{Name: "m", Hold: true}))
+	l.Must(op(0).Snapshot(ctx, "v", client.SnapshotRequest{Name: "m", Hold: true}))
 	l.write(0, "v", "new")
 	l.Hide(0, transfer.PageRoute.Path)
 	l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "b", Role: client.RoleCopy}))
@@ -66,8 +70,8 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 					time.Sleep(time.Minute)
 				}
 				// The advice for a lost snapshot is to remove it.
-				if list, err := op(1).Bookmarks(ctx, "v"); err != nil || list.Bookmarks[0].Lost {
-					t.Errorf("while the disk is away, the list is %+v: %v", list.Bookmarks, err)
+				if list, err := op(1).Snapshots(ctx, "v"); err != nil || list.Snapshots[0].Lost {
+					t.Errorf("while the disk is away, the list is %+v: %v", list.Snapshots, err)
 				}
 				for _, i := range servers {
 					l.Servers[i].Intercept(func(_ context.Context, _ relay.Call, serve func() error) error { return serve() })
@@ -79,8 +83,8 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 	}
 }
 
-// Bug: without a spare server, the volume stayed at one copy for as long as the disk was away.
-func TestSnapshotOnAnAbsentDiskKeepsNoVolumeAtOneCopy(t *testing.T) {
+// Bug: after ten minutes at one copy, the rebuild gave the snapshot up.
+func TestRebuildWaitsUntilAPersonRemovesTheSnapshotOnItsAbsentDisk(t *testing.T) {
 	inLabOf(t, 2, func(t *testing.T, l *lab) {
 		l.snapshotOnlyOnA(0, 1)
 		l.Must(l.Operator(0).Set(t.Context(), "v", client.SetRequest{OnDegraded: "continue", HealAfterSeconds: new(int64(10))}))
@@ -88,13 +92,15 @@ func TestSnapshotOnAnAbsentDiskKeepsNoVolumeAtOneCopy(t *testing.T) {
 		l.await("b leads", func() bool { s := l.status(1, "v"); return s.Role == "master" && len(s.InSync) == 2 })
 		disk := l.diskOf("v")
 		l.rack.Mount(pathOf(disk), nil)
-		if time.Sleep(9 * time.Minute); l.diskOf("v") != disk {
+		if time.Sleep(30 * time.Minute); l.diskOf("v") != disk {
 			t.Fatal("the rebuild did not wait")
 		}
-		l.await("a is rebuilt, and the loss is reported", func() bool {
-			s := l.status(1, "v")
-			return len(s.InSync) == 2 && s.Bookmarks != nil && len(s.Bookmarks.Lost) == 1
-		})
+		if st := l.status(1, "v"); !strings.Contains(fmt.Sprint(st.Findings), "blockrepl snapshot remove v@m") {
+			t.Errorf("the status names no way out: %+v", st.Findings)
+		}
+		l.Must(l.Operator(1).Snapshot(t.Context(), "v", client.SnapshotRequest{Name: "m", Existing: true}))
+		l.Must(l.Operator(1).Snapshot(t.Context(), "v", client.SnapshotRequest{Name: "m", Remove: true}))
+		l.await("a is rebuilt", func() bool { return l.status(1, "v").State == client.StateHealthy })
 	})
 }
 
@@ -102,17 +108,89 @@ func TestSnapshotOnAnAbsentDiskKeepsNoVolumeAtOneCopy(t *testing.T) {
 func TestSnapshotIsNotLostWhileItsReplacedHolderIsOff(t *testing.T) {
 	inLabOf(t, 4, func(t *testing.T, l *lab) {
 		ctx, op := t.Context(), l.Operator
-		l.snapshotOnlyOnA(0, 1, 2, 3)
-		l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "c", Role: client.RoleWitness}))
-		time.Sleep(5 * time.Second) // until c votes
-		l.Must(op(0).Set(ctx, "v", client.SetRequest{OnDegraded: "majority", HealAfterSeconds: new(int64(10))}))
-		l.Kill(0)
-		l.await("a is replaced", func() bool { return !slices.Contains(l.status(1, "v").Members, "a") })
-		time.Sleep(time.Minute)
-		if st := l.status(1, "v"); len(st.Bookmarks.Lost) > 0 || !strings.Contains(st.Next, "blockrepl server retire a") {
+		l.replaceHolder(func() { l.Kill(0) })
+		if st := l.status(1, "v"); len(st.Snapshots.Lost) > 0 || !strings.Contains(st.Next, "blockrepl server retire a") {
 			t.Fatalf("while a is off, the status says %q, and advises %q", st.Reason, st.Next)
 		}
-		l.Must(op(1).Retire(ctx, client.RetireRequest{Server: "a"}))
-		l.await("the snapshot is lost", func() bool { return len(l.status(1, "v").Bookmarks.Lost) == 1 })
+		if _, err := op(1).Retire(ctx, client.RetireRequest{Server: "a"}); err == nil || !strings.Contains(err.Error(), "--accept-loss") {
+			t.Fatalf("the retirement of a: got %v, want a refusal", err)
+		}
+		l.Must(op(1).Retire(ctx, client.RetireRequest{Server: "a", AcceptLoss: true}))
+		l.await("the snapshot is lost", func() bool { return len(l.status(1, "v").Snapshots.Lost) == 1 })
+	})
+}
+
+// replaceHolder starts all servers, strikes a while only it has the snapshot, and waits until healing has replaced a.
+func (l *lab) replaceHolder(strike func()) {
+	l.snapshotOnlyOnA([]int{0, 1, 2, 3, 4}[:len(l.Servers)]...)
+	l.Must(l.Operator(0).Member(l.T.Context(), "v", client.MemberRequest{Server: "c", Role: client.RoleWitness}))
+	time.Sleep(10 * time.Second) // until c votes, and past a checkpoint
+	l.Must(l.Operator(0).Set(l.T.Context(), "v", client.SetRequest{OnDegraded: "majority", HealAfterSeconds: new(int64(10))}))
+	strike()
+	l.await("a is replaced", func() bool { return !slices.Contains(l.status(1, "v").Members, "a") })
+	time.Sleep(time.Minute)
+}
+
+// Bug: the retirement asked only the volume's findings, which name no snapshot in these states.
+func TestReplacedHolderNeedsAFlagForItsRetirementWhileTheVolumeCannotTell(t *testing.T) {
+	inLabOf(t, 5, func(t *testing.T, l *lab) {
+		l.replaceHolder(func() { l.Kill(0) })
+		copyAt, outsider := 3, 4
+		if l.Servers[copyAt].Volume("v") == nil {
+			copyAt, outsider = outsider, copyAt
+		}
+		retire := func(acceptLoss bool) error {
+			_, err := l.Operator(outsider).Retire(t.Context(), client.RetireRequest{Server: "a", NoMajority: true, AcceptLoss: acceptLoss})
+			return err
+		}
+		for _, servers := range [][]int{{2, copyAt}, {1}} { // suspended, and then unreachable
+			for _, i := range servers {
+				l.Kill(i)
+			}
+			time.Sleep(time.Minute)
+			if err := retire(false); err == nil || !strings.Contains(err.Error(), "last content of a snapshot") {
+				t.Fatalf("after the loss of %v: got %v, want a refusal", servers, err)
+			}
+		}
+		l.Must(nil, retire(true))
+	})
+}
+
+// Bug: the copy had hidden its snapshots, and so was set aside as if it had none. They then counted as lost.
+func TestReplacedHolderOnAWrongImageStaysUntilTheRightOneIsBack(t *testing.T) {
+	inLabOf(t, 4, func(t *testing.T, l *lab) {
+		var disk, path string
+		restartOn := func(content []byte) (was []byte) {
+			l.Stop(0, false)
+			f, err := l.drives[disk].Files().Open(path)
+			l.Must(nil, err)
+			was = make([]byte, len(content))
+			if _, err := f.ReadAt(was, 0); !errors.Is(err, io.EOF) { // the file ends at its last write
+				l.Must(nil, err)
+			}
+			l.Must(f.WriteAt(content, 0))
+			l.Must(nil, f.Close())
+			l.Start(0)
+			return was
+		}
+		var right []byte
+		l.replaceHolder(func() {
+			disk = l.diskOf("v")
+			for image, length := range l.drives[disk].Images() {
+				if length > 0 {
+					path = image
+				}
+			}
+			right = restartOn(servertest.Noise(servertest.Seeded(t), 1<<20))
+		})
+		if l.Servers[0].Volume("v") == nil {
+			t.Fatal("a has set its copy aside")
+		}
+		if st := l.status(1, "v"); len(st.Snapshots.Lost) > 0 {
+			t.Errorf("the snapshot counts as lost: %s", st.Reason)
+		}
+		restartOn(right)
+		l.await("b has the snapshot", func() bool { return len(l.Servers[1].Volume("v").PointInTime().Snapshots()) == 1 })
+		l.await("a sets its copy aside", func() bool { return l.Servers[0].Volume("v") == nil })
 	})
 }

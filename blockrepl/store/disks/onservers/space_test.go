@@ -2,6 +2,7 @@ package disks_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,7 +48,7 @@ func (l *lab) rewrite(name string) {
 func (l *lab) withOldContents(name, disk string) {
 	l.T.Helper()
 	l.written(name, disk)
-	l.Must(l.Operator(0).Bookmark(l.T.Context(), name, client.BookmarkRequest{Name: "before"}))
+	l.Must(l.Operator(0).Snapshot(l.T.Context(), name, client.SnapshotRequest{Name: "before"}))
 	l.rewrite(name)
 	time.Sleep(time.Minute) // the journal deletes its records
 }
@@ -56,7 +57,7 @@ func (l *lab) hasSnapshot(name string) bool {
 	return len(l.Servers[0].Volume(name).PointInTime().Snapshots()) == 1
 }
 
-// fillTo leaves a disk with that many bytes more than its named snapshots need.
+// fillTo leaves a disk with that many bytes above the level at which its space is scarce.
 func (l *lab) fillTo(disk string, spare int64) {
 	l.drives[disk].Fill(l.Servers[0].Host().Stores.OnDisk(disk).Reclaim.Disk().Scarce() + spare)
 }
@@ -81,20 +82,20 @@ func TestSnapshotNeedsNoSpaceOnTheSystemDisk(t *testing.T) {
 		systemFree = writtenBytes / 4
 		l.Start(0)
 		l.rewrite("v")
-		l.Must(l.Operator(0).Bookmark(t.Context(), "v", client.BookmarkRequest{Name: "before"}))
+		l.Must(l.Operator(0).Snapshot(t.Context(), "v", client.SnapshotRequest{Name: "before"}))
 		l.rewrite("v")
 		time.Sleep(time.Minute)
 		_, got := l.figures()
-		if d := got["d0"]; !l.hasSnapshot("v") || d.BookmarkBytes < writtenBytes || d.SnapshotFreeBytes < driveBytes/2 || d.JournalPath != "" || d.SplitCopies != 0 {
+		if d := got["d0"]; !l.hasSnapshot("v") || d.SnapshotBytes < writtenBytes || d.SnapshotFreeBytes < driveBytes/2 || d.JournalPath != "" || d.SplitCopies != 0 {
 			t.Errorf("got %+v, want the snapshot on that disk", d)
 		}
-		if n := got["journal"].BookmarkBytes + got["d1"].BookmarkBytes; n != 0 {
+		if n := got["journal"].SnapshotBytes + got["d1"].SnapshotBytes; n != 0 {
 			t.Errorf("snapshots take %d bytes of the other disks", n)
 		}
 	})
 }
 
-func TestFullDiskCostsItsRemovedVolumesAndThenOnlyItsOwnSnapshots(t *testing.T) {
+func TestFullDiskCostsOnlyItsOwnRemovedVolumes(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
 		l.startTagged()
 		for _, disk := range []string{"d0", "d1"} {
@@ -118,12 +119,12 @@ func TestFullDiskCostsItsRemovedVolumesAndThenOnlyItsOwnSnapshots(t *testing.T) 
 
 		l.drives["d0"].Fill(0)
 		time.Sleep(time.Minute)
-		if l.hasSnapshot("kept-d0") || !l.hasSnapshot("kept-d1") || len(l.Servers[0].Lifecycle().Removed()) != 1 {
+		if !l.hasSnapshot("kept-d0") || !l.hasSnapshot("kept-d1") || len(l.Servers[0].Lifecycle().Removed()) != 1 {
 			t.Errorf("d0 has its snapshot: %v, d1: %v", l.hasSnapshot("kept-d0"), l.hasSnapshot("kept-d1"))
 		}
 		st, _ = l.figures()
-		if a := st.Servers[0]; a.Unfit != "" || !slices.ContainsFunc(a.Findings, func(f client.Finding) bool { return f.Kind == finding.FullDisk && f.Disk == "d0" }) {
-			t.Errorf("the server is unfit (%q), or does not name its full disk: %+v", a.Unfit, a.Findings)
+		if a := st.Servers[0]; a.Unfit != "" || !slices.ContainsFunc(a.Findings, func(f client.Finding) bool { return f.Kind == finding.FullDisk && f.Disk == "d0" }) || strings.Contains(a.Next, "removed-d1") {
+			t.Errorf("the server is unfit (%q), does not name its full disk, or advises deleting from another: %+v", a.Unfit, a.Findings)
 		}
 	})
 }
@@ -134,8 +135,8 @@ func TestFullLogDiskStopsItsCopiesAndCostsNoSnapshot(t *testing.T) {
 		l.startTagged()
 		l.withOldContents("v", "d0")
 		_, got := l.figures()
-		if d, log := got["d0"], got["journal-d0"]; d.JournalPath != pathOf("d2") || d.SnapshotPath != "" || d.BookmarkBytes == 0 ||
-			log.State != client.DiskJournal || log.JournalBytes == 0 || log.BookmarkBytes != 0 || log.SizeBytes != driveBytes {
+		if d, log := got["d0"], got["journal-d0"]; d.JournalPath != pathOf("d2") || d.SnapshotPath != "" || d.SnapshotBytes == 0 ||
+			log.State != client.DiskJournal || log.JournalBytes == 0 || log.SnapshotBytes != 0 || log.SizeBytes != driveBytes {
 			t.Errorf("got %+v, want the snapshot on d0, and its log on a disk of its own", got)
 		}
 		for range 2 { // again after the journal has freed its spare files
@@ -166,7 +167,61 @@ func TestDiskThatReturnsHasItsSnapshotsAndIsReclaimedAgain(t *testing.T) {
 		}
 		l.drives["d0"].Repair()
 		l.await("the copy is back", func() bool { return l.status(0, "v").State == client.StateHealthy && l.hasSnapshot("v") })
+		l.Must(l.Operator(0).Remove(t.Context(), "v", client.RemoveRequest{}))
 		l.drives["d0"].Fill(0)
-		l.await("the snapshot gives way", func() bool { return !l.hasSnapshot("v") })
+		l.await("the removed volume gives way", func() bool { return len(l.Servers[0].Lifecycle().Removed()) == 0 })
+	})
+}
+
+func TestNearlyFullDiskRefusesANewVolume(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		l.startTagged()
+		l.written("v", "d0")
+		time.Sleep(time.Minute)
+		l.fillTo("d0", -16<<20)
+		time.Sleep(10 * time.Second)
+		q := client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}, Tags: []string{"d0"}, Chosen: true}
+		l.WantCause(client.CauseNoSpace)(l.Operator(0).Create(t.Context(), "new", q))
+		l.rewrite("v")
+		l.written("elsewhere", "d1")
+	})
+}
+
+// Bug: the server had forgotten the deletion by the time that the disk returned, and asked whether a volume lacks data.
+func TestDiskThatWasAwayLosesTheLogsOfADeletedVolume(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		l.startTagged()
+		l.withOldContents("v", "d0")
+		l.drives["d0"].Fail()
+		l.state("d0", disks.Failed)
+		l.Must(l.Operator(0).Remove(t.Context(), "v", client.RemoveRequest{NoMajority: true, AcceptLoss: true}))
+		l.Servers[0].Lifecycle().Expire(t.Context(), 8*24*time.Hour)
+		l.Stop(0, false)
+		l.drives["d0"].Repair()
+		l.Start(0)
+		l.await("the logs are deleted", func() bool {
+			st := l.Servers[0].Host().Stores.OnDisk("d0")
+			if st == nil {
+				return false
+			}
+			ids, err := st.Journal.Volumes()
+			return err == nil && len(ids) == 0
+		})
+	})
+}
+
+// Bug: a thin volume counted with its full size against its project's bound, which then deleted it.
+func TestRemovedVolumeOnAFailedDiskTakesNoSpace(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		l.startTagged()
+		l.written("v", "d0")
+		l.Must(l.Operator(0).Remove(t.Context(), "v", client.RemoveRequest{}))
+		l.drives["d0"].Fail()
+		l.state("d0", disks.Failed)
+		time.Sleep(time.Minute)
+		srv := l.Servers[0]
+		if bytes, err := srv.Storage().RemovedBytes(t.Context(), &srv.Lifecycle().Removed()[0]); bytes != 0 || err != nil {
+			t.Errorf("got %d bytes, %v", bytes, err)
+		}
 	})
 }

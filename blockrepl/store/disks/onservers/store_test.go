@@ -84,7 +84,7 @@ func TestWritesAndSnapshotsLeaveTheDataDirectoryAlone(t *testing.T) {
 		_, other := l.two(time.Hour)
 		time.Sleep(20 * time.Second) // past the first checkpoints, which save the volumes' sizes
 		before := syncs.Load()
-		l.Must(l.Operator(0).Bookmark(t.Context(), "other", client.BookmarkRequest{Name: "m"}))
+		l.Must(l.Operator(0).Snapshot(t.Context(), "other", client.SnapshotRequest{Name: "m"}))
 		l.unharmed(20 * time.Second)
 		if n := syncs.Load() - before; n > 0 || before == 0 {
 			t.Errorf("the data directory's journal was synced %d times for the writes, and %d times before", n, before)
@@ -165,7 +165,7 @@ func TestFastDiskHasTheLogsAndTheSlowOneTheSnapshots(t *testing.T) {
 		l.tables = []disks.Config{{Name: "d0", Path: pathOf("d0"), Journal: pathOf("d2")}}
 		l.Start(0, 1, 2)
 		l.create("hit", roster.Placement{HealAfter: time.Hour})
-		l.Must(l.Operator(0).Bookmark(t.Context(), "hit", client.BookmarkRequest{Name: "m"}))
+		l.Must(l.Operator(0).Snapshot(t.Context(), "hit", client.SnapshotRequest{Name: "m"}))
 		l.write(0, "hit", "new")
 		v := l.Servers[0].Volume("hit")
 		st := v.Store()
@@ -191,7 +191,7 @@ func TestFastDiskHasTheLogsAndTheSlowOneTheSnapshots(t *testing.T) {
 func TestLogsOfARebuiltOrDeletedCopyLeaveTheDisk(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
 		hit, other := l.two(20 * time.Second)
-		l.Must(l.Operator(0).Bookmark(t.Context(), "hit", client.BookmarkRequest{Name: "m"}))
+		l.Must(l.Operator(0).Snapshot(t.Context(), "hit", client.SnapshotRequest{Name: "m"}))
 		hasLogs := func(disk string, want int) bool {
 			st := l.Servers[0].Host().Stores.OnDisk(disk)
 			if st == nil {
@@ -280,6 +280,46 @@ func TestStoreThatWentBackInTimeIsNotBelieved(t *testing.T) {
 			h.Stop(0, true)
 			h.Must(nil, errors.Join(os.RemoveAll(h.disk), os.Rename(backup, h.disk)))
 			h.needsTheOperator(reason)
+			h.reads(0, "v", "first")
+		})
+	}
+}
+
+// Bug: the start on an old clone of the disk left its distrust in the data directory, so the right disk was refused too.
+func TestRightDiskIsBelievedAfterItsOldClones(t *testing.T) {
+	for _, lacksVote := range []bool{false, true} {
+		onHost(t, true, func(t *testing.T, h *host) {
+			clone := func() string {
+				dir := filepath.Join(t.TempDir(), "clone")
+				synctest.Wait()
+				h.Must(nil, os.CopyFS(dir, os.DirFS(h.disk)))
+				return dir
+			}
+			swap := func(dir string) {
+				h.Must(nil, errors.Join(os.Rename(h.disk, dir+".aside"), os.Rename(dir, h.disk), os.Rename(dir+".aside", dir)))
+			}
+			oldest := clone()
+			if lacksVote {
+				h.restart()
+			}
+			h.snapshotAndWrite()
+			older := clone()
+			h.write(0, "v", "third")
+			h.Stop(0, true)
+			for _, dir := range []string{oldest, older, oldest} {
+				swap(dir)
+				h.Start(0)
+				time.Sleep(10 * time.Second)
+				if st := h.status(0, "v"); st.State != client.StateDiverged {
+					t.Fatalf("on an old clone the volume is %s", st.State)
+				}
+				h.Stop(0, true)
+				swap(dir)
+			}
+			h.Start(0)
+			h.serves()
+			h.reads(0, "v", "third")
+			h.Must(h.Operator(0).Rollback(t.Context(), "v", client.RollbackRequest{To: "m"}))
 			h.reads(0, "v", "first")
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -39,7 +40,7 @@ func (l lab) create(servers ...string) *servertest.Conn {
 	l.Must(l.Operator(0).Create(l.T.Context(), "v", client.CreateRequest{SizeBytes: 4 * chunkBytes, Servers: servers}))
 	c := l.ConnectTo(0, "v")
 	c.Write(0, chunk(1))
-	l.Must(l.Operator(0).Bookmark(l.T.Context(), "v", client.BookmarkRequest{Name: "first"}))
+	l.Must(l.Operator(0).Snapshot(l.T.Context(), "v", client.SnapshotRequest{Name: "first"}))
 	c.Write(0, chunk(2))
 	c.WantRead(0, chunk(2))
 	l.Must(nil, l.volume("v").Checkpoint())
@@ -97,7 +98,7 @@ func (l lab) wantWhole(name string, now byte, snapshots ...byte) {
 		view := l.view(name, []string{"first", "second"}[i])
 		wantView(l.T, view, want)
 		view.Close()
-		changed, err := v.ChangeRecord().Since(view.Seq)
+		changed, err := v.ChangesSince(epochs.At(volume.Tailed{Volume: v}.Epochs(), view.Seq))
 		l.Must(nil, err)
 		if n, err := changed.Bytes(chunkBytes); n != chunkBytes {
 			l.T.Errorf("the record of changes of %s has %d bytes: %v", name, n, err)

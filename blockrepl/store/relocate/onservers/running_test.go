@@ -115,7 +115,7 @@ func TestNewStoreThatHangsInTheSwitchDelaysWritesOnlyBriefly(t *testing.T) {
 		began := time.Now()
 		c.Write(0, chunk(3))
 		c.WantRead(0, chunk(3))
-		l.Must(l.Operator(0).Bookmark(t.Context(), "v", client.BookmarkRequest{Name: "second"}))
+		l.Must(l.Operator(0).Snapshot(t.Context(), "v", client.SnapshotRequest{Name: "second"}))
 		c.Write(0, chunk(4))
 		c.WantRead(0, chunk(4))
 		l.Must(nil, l.volume("v").Checkpoint())

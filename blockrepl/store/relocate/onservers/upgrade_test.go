@@ -4,11 +4,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -47,56 +44,13 @@ func (l lab) wantReleasedVolumes() {
 	l.wantWhole("clone", 1)
 }
 
-func (l lab) suggestsUpgrade() bool {
-	st, err := l.Operator(0).ClusterStatus(l.T.Context(), "")
-	l.Must(nil, err)
-	return slices.ContainsFunc(st.Findings, func(f client.Finding) bool { return strings.Contains(f.Next.Text, "disk upgrade a") })
-}
-
-func TestReleasedDisksWorkAsTheyAreUntilTheyAreUpgraded(t *testing.T) {
-	onReleasedData(t, func(l lab) {
-		t, host := l.T, l.Servers[0].Host()
-		l.wantReleasedVolumes()
-		plan, err := l.Operator(0).UpgradeDisks(t.Context(), client.DiskUpgradeRequest{DryRun: true})
-		if err != nil || len(plan.Moves) != 4 || slices.ContainsFunc(plan.Moves, func(m client.CopyMove) bool {
-			return m.State != client.MovePlanned || m.Cause != "upgrade" || m.FromDisk != disks.Data || m.ToDisk == ""
-		}) {
-			t.Fatalf("the plan is %+v: %v", plan.Moves, err)
-		}
-		l.drain("d0", true)
-		l.await("d0 is drained", func() bool { return l.settled("a/d0") })
-		l.drain("d0", false)
-		time.Sleep(time.Minute)
-		if host.Data.HasStores() || len(host.Stores.All()) > 1 || !l.suggestsUpgrade() {
-			t.Errorf("the way back has ended: %v; %d stores; the status suggests the upgrade: %v", host.Data.HasStores(), len(host.Stores.All()), l.suggestsUpgrade())
-		}
-		l.wantReleasedVolumes()
-	})
-}
-
-func TestUpgradeOfAllServersNeedsThemAll(t *testing.T) {
-	servertest.InBubble(t, 2, nil, func(t *testing.T, c *servertest.Cluster) {
-		c.Start(0, 1)
-		c.Must(c.Operator(0).UpgradeDisks(t.Context(), client.DiskUpgradeRequest{}))
-		if c.Servers[1].Host().Data.HasStores() {
-			t.Error("a server without disks has lost its way back")
-		}
-		c.Kill(1)
-		if _, err := c.Operator(0).UpgradeDisks(t.Context(), client.DiskUpgradeRequest{}); client.CauseOf(err) != client.CauseUnavailable {
-			t.Errorf("without b: %v", err)
-		}
-		c.Must(c.Operator(0).UpgradeDisks(t.Context(), client.DiskUpgradeRequest{Server: "a"}))
-	})
-}
-
-func TestUpgradeMovesAllButTheImages(t *testing.T) {
+func TestLogsOfReleasedDisksMoveByThemselves(t *testing.T) {
 	onReleasedData(t, func(l lab) {
 		t := l.T
 		c := l.ConnectTo(0, "clone")
 		before, err := os.Stat(l.volume("db").Path())
 		l.Must(nil, err)
-		l.Must(l.Operator(0).UpgradeDisks(t.Context(), client.DiskUpgradeRequest{Server: "a"}))
-		l.await("the upgrade ends", func() bool { return l.settled("") })
+		l.await("the logs have moved", func() bool { return l.settled("") })
 		c.WantRead(chunkBytes, chunk(4))
 		c.Close()
 		for _, log := range l.Servers[0].Storage().Logs() {
@@ -104,8 +58,8 @@ func TestUpgradeMovesAllButTheImages(t *testing.T) {
 				t.Errorf("%s has its image on %s, and its log on %s", log.Name, log.Disk, log.On)
 			}
 		}
-		if after, err := os.Stat(l.volume("db").Path()); err != nil || !os.SameFile(before, after) || l.suggestsUpgrade() {
-			t.Errorf("the image was copied, or the status still suggests the upgrade: %v", err)
+		if after, err := os.Stat(l.volume("db").Path()); err != nil || !os.SameFile(before, after) {
+			t.Errorf("the image was copied: %v", err)
 		}
 		l.wantReleasedVolumes()
 		l.await("the data directory has no checksums and no changes", func() bool {

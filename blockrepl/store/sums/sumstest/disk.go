@@ -11,15 +11,18 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 )
 
 const sectorBytes = 512
 
-// Disk implements sums.Files, with one directory.
+// Disk implements logfile.Files, with one directory.
 type Disk struct {
 	// Before, if set, runs before each call that changes something, and may fail it. A failed write writes half.
 	Before func(call, name string) error
+	// BeforeRead, if set, runs before each read, and may fail it.
+	BeforeRead func(off int64) error
 	// Left is the result of Free.
 	Left int64
 
@@ -96,7 +99,7 @@ func (d *Disk) MkdirAll(string) error { return nil }
 
 func (d *Disk) Free(string) (int64, error) { return d.Left, nil }
 
-func (d *Disk) Create(name string) (sums.File, error) {
+func (d *Disk) Create(name string) (logfile.File, error) {
 	err := d.edit("create", name, func(names map[string]*file) {
 		names[name] = &file{sectors: map[int64][]*[sectorBytes]byte{}}
 	})
@@ -106,7 +109,7 @@ func (d *Disk) Create(name string) (sums.File, error) {
 	return d.Open(name)
 }
 
-func (d *Disk) Open(name string) (sums.File, error) {
+func (d *Disk) Open(name string) (logfile.File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if f := d.names[len(d.names)-1][name]; f != nil {
@@ -171,6 +174,11 @@ func (f *file) sector(i int64) (s [sectorBytes]byte) {
 }
 
 func (h handle) ReadAt(p []byte, off int64) (n int, err error) {
+	if h.d.BeforeRead != nil {
+		if err := h.d.BeforeRead(off); err != nil {
+			return 0, err
+		}
+	}
 	h.d.mu.Lock()
 	defer h.d.mu.Unlock()
 	if left := max(h.size-off, 0); left < int64(len(p)) {

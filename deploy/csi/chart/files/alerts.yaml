@@ -9,7 +9,7 @@ groups:
       - record: blockrepl:volume_finding
         expr: label_replace(blockrepl:finding{subject="volume"}, "volume", "$1", "name", "(.*)")
       # The volumes with each kind of trouble. Beside the findings, each server's own figures count, because a
-      # server of 0.5.0 exports no findings, and a scrape omits them if the poll of the cluster takes too long.
+      # scrape omits the findings if the poll of the cluster takes too long.
       - record: blockrepl:trouble
         labels: {kind: split-brain}
         expr: >

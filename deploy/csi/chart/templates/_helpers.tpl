@@ -48,11 +48,6 @@ readinessProbe: {httpGet: {host: 127.0.0.1, port: {{ . }}, path: /readyz}, perio
 {{- if ne (toString (.Values.drainGuard).enabled) "false" }}{{ (.Values.drainGuard).namespace | default "blockrepl-guards" }}{{ end }}
 {{- end }}
 
-{{/* Not empty if the controller may delete pods. With --reuse-values, a release of 0.5.0 lacks this value. */}}
-{{- define "makesRoom" -}}
-{{- if ne (toString .Values.controller.makeRoom) "false" }}yes{{ end }}
-{{- end }}
-
 {{/* The namespace of the shares' Services, or nothing. With --reuse-values, a release of 0.4.0 lacks these values. */}}
 {{- define "shares" -}}
 {{- if ne (toString (.Values.shares).enabled) "false" }}{{ (.Values.shares).namespace | default "blockrepl-shares" }}{{ end }}

@@ -69,11 +69,7 @@ spec:
           env:
             # Commands that are typed with `kubectl exec` need it too.
             - {name: BLOCKREPL_CSI_ADMIN, value: {{ include "admin" . | quote }}}
-            # The settings below are variables, because an image of 0.5.0 would refuse them as flags.
-            - {name: BLOCKREPL_CSI_MAKE_ROOM, value: {{ include "makesRoom" . | empty | not | quote }}}
-            {{- if include "runsServers" . }}
-            - {name: BLOCKREPL_CSI_FIT_SERVERS, value: "true"}
-            {{- end }}
+            - {name: BLOCKREPL_CSI_WATCH_PODS, value: "true"}
           {{- include "probes" $port | nindent 10 }}
           {{- if $socket }}
           # The socket belongs to the server's user.

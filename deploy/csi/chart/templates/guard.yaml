@@ -28,26 +28,6 @@ spec:
   hard: {pods: 100k}
   scopeSelector:
     matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical]}]
-{{- if lookup "policy/v1" "PodDisruptionBudget" $namespace "blockrepl-guard" }}
----
-# The budget and the ConfigMap of 0.4.0 stay during the upgrade, because Helm would otherwise delete the old guards
-# before new ones run. The controller deletes the budget, and the next upgrade deletes the ConfigMap.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: blockrepl-guard
-  namespace: {{ $namespace }}
-spec:
-  minAvailable: 100000
-  selector:
-    matchLabels: {app.kubernetes.io/name: blockrepl-guard}
----
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: blockrepl-guard
-  namespace: {{ $namespace }}
-{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -56,7 +36,7 @@ metadata:
   namespace: {{ $namespace }}
 rules:
   - {apiGroups: [""], resources: [pods], verbs: [list, create, delete]}
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [blockrepl-drain-guards, blockrepl-guard], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [blockrepl-drain-guards], verbs: [get, patch]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, list, create, delete]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

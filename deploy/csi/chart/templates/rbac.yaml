@@ -18,10 +18,6 @@ rules:
   - {apiGroups: [storage.k8s.io], resources: [storageclasses, csinodes, volumeattributesclasses], verbs: [get, list, watch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch]}
-  {{- if include "makesRoom" . }}
-  # The driver deletes a pod that has taken the room of a server or driver on a full node.
-  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
-  {{- end }}
   {{- if .Values.volumeHealth }}
   - {apiGroups: [""], resources: [pods, events], verbs: [get, list, watch]}
   {{- end }}
@@ -48,12 +44,8 @@ metadata:
   namespace: {{ .Release.Namespace }}
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update, delete]}
-  {{- if include "runsServers" . }}
-  # The driver resizes a server's pod that waits for room on a full node.
+  # The driver warns of a server or driver that waits for room on a full node.
   - {apiGroups: [""], resources: [pods], verbs: [list]}
-  - {apiGroups: [""], resources: [pods/resize], verbs: [patch]}
-  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [blockrepl-server], verbs: [get]}
-  {{- end }}
   {{- if .Values.storageCapacity }}
   - {apiGroups: [storage.k8s.io], resources: [csistoragecapacities], verbs: [get, list, watch, create, update, patch, delete]}
   - {apiGroups: [""], resources: [pods], verbs: [get]}

@@ -22,6 +22,9 @@
 {{- end }}
 {{- $probe := (.Values.probePorts).server | default 10815 }}
 {{- $settings := $servers.settings | default "" }}
+{{- if and (.Values.metrics).prometheusOperator (not (regexMatch `(?m)^\s*metrics_from\s*=` $settings)) }}
+{{- fail `metrics.prometheusOperator is set, but the servers would refuse Prometheus: name its network in servers.settings, as in metrics_from = ["10.244.0.0/16"]` }}
+{{- end }}
 {{- $archive := $servers.archive | default dict }}
 {{- $secret := $archive.secret | default "blockrepl-archive" }}
 {{- $encrypts := and $archive.url (ne (toString $archive.encrypt) "false") }}

@@ -15,7 +15,7 @@ kind: ServiceAccount
 metadata:
   name: blockrepl-csi-node
   namespace: {{ .Release.Namespace }}
-  # After a rollback to 0.4.0, or with shares turned off, the DaemonSet still names this account, because Helm leaves the
+  # With shares turned off, the DaemonSet still names this account, because Helm leaves the
   # field serviceAccount that Kubernetes has filled in. Without the account, no pod of the driver could start.
   annotations: {helm.sh/resource-policy: keep}
 ---

@@ -24,7 +24,7 @@ var (
 	identifier  = regexp.MustCompile(`\w+`)
 	untypedEnum = regexp.MustCompile(`(?:: )?one of the (\w+) constants`)
 	// spelledWord also matches the context in which a field's name is an ordinary word, so that it stays as it is.
-	spelledWord = regexp.MustCompile(`Servers (of|before) |(the|'s) (UUID|URL|CA)\b|\w+(\.\w+)?`)
+	spelledWord = regexp.MustCompile(`Servers (of|before) |(the|'s|each) (UUID|URL|CA|QEMU)\b|\w+(\.\w+)?`)
 )
 
 // extract describes the exported structs that have JSON fields.

@@ -1,4 +1,4 @@
-// Comes from: /web/news, an update at each look at the cluster. Does: changes what differs on the page,
+// Comes from: /web/news, which it polls. Does: changes what differs on the page,
 // so that a selection, the focus and a reader's place stay. Goes to: the page, and three charts.
 "use strict";
 
@@ -33,9 +33,22 @@ function withOffset(date) {
   return shown(+date + ahead) + (ahead < 0 ? "-" : "+") + shown(Math.abs(ahead)).slice(11, 16);
 }
 
-// local writes times as they are where the reader is.
+// timeInText matches a time that a server has put into a text, in its own zone.
+const timeInText = /\b\d{4}-\d\d-\d\d \d\d:\d\d:\d\d[+-]\d\d:\d\d\b/g;
+
+// local writes times as they are where the reader is. Commands and names stay as they are.
 function local(root) {
   for (const t of root.querySelectorAll("time")) t.textContent = withOffset(new Date(t.dateTime));
+  const texts = document.createTreeWalker(root, NodeFilter.SHOW_TEXT);
+  while (texts.nextNode()) {
+    const node = texts.currentNode;
+    if (node.data.search(timeInText) < 0 || node.parentElement?.closest("code, th, time")) continue;
+    node.data = node.data.replace(timeInText, (text) => {
+      const date = new Date(text.replace(" ", "T"));
+      const exists = !isNaN(date) && new Date(text.slice(0, 10)).toJSON()?.startsWith(text.slice(0, 10)); // Date would take 30 February
+      return exists ? withOffset(date) : text;
+    });
+  }
 }
 
 // copy also works where the page has no TLS, and browsers offer no clipboard.
@@ -71,29 +84,9 @@ function showMoment() {
 }
 main.addEventListener("input", showMoment);
 
-// meanings returns the moments that a time without an offset names in the browser's zone, or null for any other text.
-function meanings(text) {
-  const typed = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d?)(:[\d:.]+))?$/.exec(text.trim());
-  const shown = typed && Date.parse(`${typed[1]}T${(typed[2] ?? "").padStart(2, "0")}${typed[3] ?? ":00"}Z`);
-  if (!shown) return null;
-  const behind = (ms) => new Date(ms).getTimezoneOffset() * 60000;
-  return [...new Set([shown - 864e5, shown + 864e5].map(behind))].filter((ms) => behind(shown + ms) === ms).map((ms) => new Date(shown + ms));
-}
-
-const timeFields = ["at", "since", "until"];
-
-main.addEventListener("input", ({ target }) => {
-  if (!timeFields.includes(target.name)) return;
-  const unclear = (meanings(target.value)?.length ?? 1) !== 1;
-  target.setCustomValidity(unclear ? "The clocks change at that time. Add the offset, as in 2026-01-31 15:04+01:00." : "");
-});
-
-// A typed time without a zone is the browser's. Empty filters stay out of the address.
+// The server reads a typed time in the browser's zone. Empty filters stay out of the address.
 main.addEventListener("formdata", ({ formData }) => {
-  for (const name of timeFields) {
-    const at = meanings(formData.get(name) ?? "")?.[0];
-    if (at) formData.set(name, at.toISOString());
-  }
+  if (["at", "since", "until", "second"].some((name) => formData.get(name))) formData.set("zone", Intl.DateTimeFormat().resolvedOptions().timeZone);
   for (const [name, value] of [...formData]) if (value === "") formData.delete(name);
 });
 
@@ -136,38 +129,55 @@ function draw() {
 
 const data = (c) => [points.map((p) => p.at), ...Object.keys(c.lines).map((key) => points.map((p) => p[key]))];
 
-// watch subscribes to updates. A browser opens only six connections to a server, so hidden tabs release theirs,
-// except for the plain front page, whose title shows the cluster's health.
-let news;
-function watch() {
-  news?.close();
-  if (!("live" in document.body.dataset) || document.hidden && location.search) return;
-  news = new EventSource("web/news" + location.search);
-  news.onmessage = (e) => {
-    const update = JSON.parse(e.data);
-    const next = document.createElement("template");
-    next.innerHTML = update.html; // escaped by the server
-    local(next.content);
-    sync(main, next.content);
-    showMoment();
-    document.title = update.title;
-    stale.hidden = true;
-    const last = points.length ? points[points.length - 1].at : 0;
-    points = points.concat(update.points.filter((p) => p.at > last)).slice(-pointsMax);
-    if (charts[0].plot?.root.isConnected) for (const c of charts) c.plot.setData(data(c));
-    else draw();
-  };
-  news.onerror = () => {
-    stale.hidden = false;
-    if (news.readyState === EventSource.CLOSED) setTimeout(watch, 5000); // it does not try again by itself
-  };
+const pollEvery = 2000; // in ms, like the next two
+const staleAfter = 6000; // a server waits some seconds for a peer that hangs
+const giveUpAfter = 60000;
+
+function show(update) {
+  const next = document.createElement("template");
+  next.innerHTML = update.html; // escaped by the server
+  local(next.content);
+  sync(main, next.content);
+  showMoment();
+  document.title = update.title;
+  stale.hidden = true;
+  points = points.concat(update.points).slice(-pointsMax);
+  if (charts[0].plot?.root.isConnected) for (const c of charts) c.plot.setData(data(c));
+  else draw();
+}
+
+function showStale() {
+  stale.hidden = false;
+  document.title = "(!) no answer";
+}
+
+// fetchUpdate returns the page's current state, or null. It raises the banner while it still waits, because a server that
+// hangs causes no error.
+async function fetchUpdate() {
+  const late = setTimeout(showStale, staleAfter);
+  try {
+    const answer = await fetch("web/news" + location.search,
+      { cache: "no-store", headers: { "Last-Point": points.at(-1)?.at ?? 0 }, signal: AbortSignal.timeout(giveUpAfter) });
+    return await answer.json();
+  } catch {
+    showStale();
+    return null;
+  } finally {
+    clearTimeout(late);
+  }
+}
+
+// poll keeps the page up to date. Hidden tabs wait, except for the plain front page, whose title shows the cluster's health.
+async function poll() {
+  if (document.hidden && location.search) return document.addEventListener("visibilitychange", poll, { once: true });
+  const update = await fetchUpdate();
+  setTimeout(poll, pollEvery);
+  if (update) show(update);
 }
 
 let resized;
 addEventListener("resize", () => { clearTimeout(resized); resized = setTimeout(draw, 200); });
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
-if (location.search) document.addEventListener("visibilitychange", watch);
-addEventListener("pagehide", () => news?.close());
-addEventListener("pageshow", watch);
 local(main);
 showMoment();
+if ("live" in document.body.dataset) poll();

@@ -76,7 +76,7 @@ await() {
 
 says() { text=$1 && shift && "$@" >/fs/said 2>&1 || true; grep -q -- "$text" /fs/said || { cat /fs/said; return 1; }; }
 io() { volume=$1 && shift && qemu-io -f raw "$@" "nbd://127.0.0.1:10001/$volume%3Fclient=test"; }
-discard() { blockrepl volume remove --yes "$(blockrepl volume list | grep -o "$1~[0-9a-f]*" | head -n 1)"; }
+discard() { blockrepl volume remove --yes --accept-loss "$(blockrepl volume list | grep -o "$1~[0-9a-f]*" | head -n 1)"; }
 healthy() { await blockrepl status "$@"; }
 
 # has NAME... succeeds if a's logical volumes are those of these volumes.

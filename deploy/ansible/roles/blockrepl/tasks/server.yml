@@ -4,11 +4,19 @@
     path: /etc/blockrepl/blockrepl.toml
   register: blockrepl_configured
 
+- name: Refuse clients that the new servers would not admit
+  ansible.builtin.assert:
+    that: blockrepl_open_nbd | bool or not groups.blockrepl_clients | default([])
+    fail_msg: >-
+      The clients need port 10809 of the servers, at which anyone may then write. If only trusted hosts reach it, set
+      blockrepl_open_nbd=true. Otherwise empty the group blockrepl_clients, and give those hosts doors; see docs/setup.md.
+  when: not blockrepl_configured.stat.exists
+
 - name: Write configuration and certificates, on the first server
   ansible.builtin.command:
     argv: >-
-      {{ ['blockrepl', 'setup', '--open-nbd', '--cluster', blockrepl_cluster, '--volume', blockrepl_volume, '--size', blockrepl_size]
-         + blockrepl_addresses.split() }}
+      {{ ['blockrepl', 'setup', '--cluster', blockrepl_cluster, '--volume', blockrepl_volume, '--size', blockrepl_size]
+         + (['--open-nbd'] if blockrepl_open_nbd | bool else []) + blockrepl_disk_flags.split() + blockrepl_addresses.split() }}
     creates: /etc/blockrepl/blockrepl.toml
   when: inventory_hostname == groups.blockrepl_servers[0]
 
@@ -25,7 +33,7 @@
 
 - name: Install it there
   ansible.builtin.command:
-    cmd: blockrepl setup --from -
+    cmd: blockrepl setup --from - {{ blockrepl_disk_flags }}
     stdin: "{{ blockrepl_bundle.content | b64decode }}"
     creates: /etc/blockrepl/blockrepl.toml
   no_log: true

@@ -1,0 +1,78 @@
+package peer
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/detour"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the writers of a master's links, and the slaves' Missed. Does: lets all links of a volume share one
+// detour.Router. Goes to: the same writers.
+
+// router is the detour.Router of one volume.
+type router struct {
+	mu sync.Mutex
+	detour.Router
+	links []detour.Link // scratch
+}
+
+// route returns the message that the link sends for a frame, and the last record that it stands for.
+func (l *Link) route(v Volume, f detour.Frame) (wire.Message, record.Seq) {
+	ls, a := l.links, f.Append
+	if !l.takesDetours() || a.Epoch.Server != ls.cfg.Self {
+		return a, a.Records[len(a.Records)-1].Seq
+	}
+	r := ls.routerOf(v)
+	now := ls.cfg.Clock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.links = ls.appendDetourLinks(r.links[:0], v)
+	return r.Route(time.Duration(now), f, r.links)
+}
+
+// takesDetours reports whether the link's peer can be a relay or a target.
+func (l *Link) takesDetours() bool { return l.gauge != nil && l.version >= wire.DetourVersion }
+
+// appendDetourLinks appends the links to those slaves of v that can be relays and targets.
+func (ls *Links) appendDetourLinks(dst []detour.Link, v Volume) []detour.Link {
+	for _, s := range v.InSync() {
+		if l := ls.To(s.ID); l != nil && l.takesDetours() {
+			wait, rate := l.gauge.peak()
+			dst = append(dst, detour.Link{Peer: s.ID, Wait: wait, Rate: rate})
+		}
+	}
+	return dst
+}
+
+func (ls *Links) routerOf(v Volume) *router {
+	r, ok := ls.routers.Load(v)
+	if !ok {
+		r, _ = ls.routers.LoadOrStore(v, &router{Router: detour.Router{PatienceMax: ls.detourPatience()}})
+	}
+	return r.(*router)
+}
+
+// detourPatience bounds a slave's wait for a relay. It leaves the master time to send the records itself, before it
+// would take that slave for stalled.
+func (ls *Links) detourPatience() time.Duration { return ls.cfg.Timeout / 4 }
+
+// onMissed sends directly the records of a detour that has failed.
+func (l *Link) onMissed(v Volume, m *wire.Missed) {
+	ls := l.links
+	r := ls.routerOf(v)
+	r.mu.Lock()
+	resend := r.Missed(time.Duration(ls.cfg.Clock()), l.Peer(), m)
+	r.mu.Unlock()
+	if target := ls.To(m.To); resend && target != nil {
+		target.out.rewind(v, m.Epoch, m.First)
+	}
+}
+
+func isInSync(v Volume, id record.ServerID) bool {
+	return slices.ContainsFunc(v.InSync(), func(s roster.Server) bool { return s.ID == id })
+}

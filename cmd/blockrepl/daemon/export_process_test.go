@@ -1,0 +1,178 @@
+package daemon
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// vmHost is a server that watches its clients' processes. It has the volume vol0, and the shared volume both.
+type vmHost struct {
+	*exports
+	t *testing.T
+}
+
+func startVMHost(t *testing.T) vmHost {
+	log := slog.New(slog.DiscardHandler)
+	cfg := config.Default()
+	cfg.Cluster, cfg.ID, cfg.Data = "lab", "a", t.TempDir()
+	cfg.Volumes = []config.Volume{{Name: "vol0", Size: 1 << 20}, {Name: "both", Size: 1 << 20, Shared: true}}
+	cfg.Complete()
+	s, err := server.NewServer(cfg.ServerOptions(nil, log))
+	if err == nil {
+		err = s.Start(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { s.Close() })
+	h := vmHost{newExports(s, newAdmission(nil), func() *config.Config { return cfg }, log), t}
+	if h.tenants, err = openTenants(t.Context(), cfg.Data, h.door.Release, log); err != nil {
+		t.Fatal(err)
+	}
+	for _, v := range cfg.Volumes { // wait for its creation
+		if _, err := h.connect(0, v.Name+"?readonly"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return h
+}
+
+// newProcess returns the pid of a new process.
+func (h vmHost) newProcess() int {
+	cmd := exec.CommandContext(h.t.Context(), "sleep", "1000")
+	if err := cmd.Start(); err != nil {
+		h.t.Fatal(err)
+	}
+	h.t.Cleanup(func() { _ = cmd.Wait() }) // reports the signal
+	return cmd.Process.Pid
+}
+
+func (h vmHost) connect(pid int, export string) (nbd.Disk, error) {
+	d, _, err := h.Open(h.t.Context(), &nbd.Client{Addr: "unix:uid=7", PID: pid, Since: time.Now()}, export)
+	if err == nil {
+		h.t.Cleanup(func() { d.Close() })
+	}
+	return d, err
+}
+
+// write connects and writes, and leaves the connection open.
+func (h vmHost) write(pid int, export string) error {
+	d, err := h.connect(pid, export)
+	if err != nil {
+		return err
+	}
+	written := make(chan error, 1)
+	d.Submit(h.t.Context(), &nbd.Write{Op: nbd.OpZero, Len: 512, Done: func(err error) { written <- err }})
+	return <-written
+}
+
+func (h vmHost) mustWrite(pid int, export string) {
+	h.t.Helper()
+	if err := h.write(pid, export); err != nil {
+		h.t.Fatalf("write to %s: %v", export, err)
+	}
+}
+
+func TestProcessWithABarredNameGetsNoToken(t *testing.T) {
+	h := startVMHost(t)
+	const export = "vol0?client=vm1&reconnects"
+	h.mustWrite(0, export) // as under a release that knows no processes
+	successor := h.newProcess()
+	h.mustWrite(successor, export+"&takeover")
+	if err := h.write(h.newProcess(), export); err == nil || !strings.Contains(err.Error(), "is barred") {
+		t.Errorf("the old VM: got %v, want its bar", err)
+	}
+	h.mustWrite(successor, export+"&takeover")
+}
+
+// Bug: the processes shared one attachment, so the first that left ended it for all.
+func TestProcessesWithoutNamesStayApartOnASharedVolume(t *testing.T) {
+	h := startVMHost(t)
+	pids := []int{h.newProcess(), h.newProcess()}
+	for _, pid := range append(pids, pids...) {
+		h.mustWrite(pid, "both?reconnects")
+	}
+	clients, err := h.server.Volume("both").ClientMap(t.Context())
+	if got := clients.Stayers(); err != nil || len(got) != 2 || got[0].Token == 0 || got[1].Token == 0 {
+		t.Errorf("got %+v, %v; want two clients with tokens", got, err)
+	}
+}
+
+// The server knows that a process is new, even if it brings its own token.
+func TestProcessIsWatchedWhoeverChoosesItsToken(t *testing.T) {
+	h := startVMHost(t)
+	for _, export := range []string{"vol0?reconnects", "vol0?client=vm1&reconnects&token=5"} {
+		for _, pid := range []int{0, h.newProcess()} {
+			v, err := h.resolveVisit(t.Context(), &nbd.Client{Addr: "unix:uid=7", PID: pid}, export)
+			if err != nil || v.Watched != (pid != 0) {
+				t.Errorf("%s, pid %d: got %+v, %v", export, pid, v.target, err)
+			}
+		}
+	}
+}
+
+func TestWriterThatCannotBeRecordedIsRefused(t *testing.T) {
+	h := startVMHost(t)
+	const export = "vol0?client=vm1&reconnects"
+	running := h.newProcess()
+	h.mustWrite(running, export)
+	if err := os.Mkdir(h.tenants.path+atomicfile.TempSuffix, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := h.write(h.newProcess(), export+"&takeover"); !errors.Is(err, nbd.ErrNotPermitted) {
+		t.Errorf("a new writer: got %v, want a refusal", err)
+	}
+	if _, err := h.connect(h.newProcess(), export+"&readonly"); err != nil {
+		t.Errorf("a new reader: %v", err)
+	}
+	h.mustWrite(running, export)
+}
+
+func TestProcessThatHasLeftIsReleased(t *testing.T) {
+	for name, c := range map[string]struct {
+		export string
+		rules  []config.Permission
+	}{
+		"the client map does not say that it stays": {export: "vol0?client=vm1&token=5"},
+		"it may only read by now":                   {"vol0?client=vm1&token=5&reconnects", []config.Permission{{Name: "vm1", Access: config.AccessReadOnly}}},
+		"it may no longer connect":                  {"vol0?client=vm1&token=5&reconnects", []config.Permission{{Name: "vm2"}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := startVMHost(t)
+			h.mustWrite(0, c.export)
+			h.admission.change(newPermissions(c.rules))
+			v := h.server.Volume("vol0")
+			before, err := v.ClientMap(t.Context())
+			if err != nil || before.Holder() == nil {
+				t.Fatalf("the client is not attached (%v)", err)
+			}
+			r := door.Request{Export: client.ExportName{Volume: "vol0", Token: 5}, ID: v.UUID(), Identity: "vm1", TLSName: "vm1", Stays: true, Process: true}
+			// Release fails until the record that ends the attachment is applied.
+			for deadline := time.Now().Add(time.Minute); ; {
+				err := h.door.Release(t.Context(), r)
+				if err == nil {
+					break
+				}
+				if time.Now().After(deadline) {
+					t.Fatal(err)
+				}
+			}
+			// The test's connection is still open, so the door may attach it anew.
+			if after, err := v.ClientMap(t.Context()); err != nil || after.Live(uint64(before.Holder().Gen)) {
+				t.Errorf("the holder is %+v (%v), want its attachment ended", after.Holder(), err)
+			}
+		})
+	}
+}
