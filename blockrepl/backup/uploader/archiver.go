@@ -230,11 +230,11 @@ func (a *Archiver) step(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return nil
 	}
+	a.publish(err)
 	if err != nil {
 		a.spreadNews()
 		a.v.Warn("the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
 	}
-	a.publish(err)
 	a.demands.noteRound(a.audited.suspect != nil, err)
 	return err
 }
@@ -268,6 +268,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		a.refreshed, a.audited.time, a.snapshots.checked = time.Time{}, time.Time{}, time.Time{}
 		a.auditWanted.Store(true) // which also has a clone check its origin's backup
 		a.base.trusted = now
+		defer a.spreadNews() // the others may still show what this server said under its former settings
 	}
 	if !used || a.v.State().Loading { // wait for an init or a restore to finish
 		return nil

@@ -45,8 +45,8 @@ func TestStatusSaysWhatCannotBePruned(t *testing.T) {
 		use := func(keep retention.Keep) { // new settings forget all that the servers have found out, as a restart does
 			for i, s := range o.Servers {
 				s.Uploader().Use(&uploader.Options{Store: o.bucket.Locking(i), Keep: keep})
+				o.settle() // so a has asked the sender, b, while b still had the former settings
 			}
-			o.settle()
 		}
 		for range 2 {
 			o.do("backup status", term.ExitUnhealthy, `set prune = "elsewhere"`)
