@@ -14,8 +14,11 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -73,6 +76,7 @@ func (s *Service) findSource(ctx context.Context, q *client.RestoreJobRequest) (
 // plan is a restore job that is planned, but not yet stored in the cluster's directory.
 type plan struct {
 	cluster
+	server  *server.Server
 	catalog *inventory.Catalog
 	volumes []*attempt
 }
@@ -94,7 +98,7 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &plan{cluster: cluster{reach: s.reach, request: &o.Request, status: &status}}
+	p := &plan{cluster: cluster{reach: s.reach, request: &o.Request, status: &status}, server: s.server}
 	if p.catalog, o.Archive, err = s.readCatalog(ctx, o.Request.ArchivePlace); err != nil {
 		return nil, err
 	}
@@ -224,6 +228,9 @@ func (p *plan) prepare(ctx context.Context, at *attempt, confirm bool) {
 		byName.Volume = at.Volume
 		_, err = p.reach("", "").PlanRestore(ctx, at.Volume, byName)
 	}
+	if err == nil && at.isPending() && p.request.Volume == "" {
+		err = p.checkSnapshotName(ctx, at)
+	}
 	unplanned := at.plan.SourceUUID == "" && codeOf(err) != client.CodeRefused || at.plan.Baseless != ""
 	if at.isPending() && unplanned && p.entry(at.Source).Unlisted {
 		err = &client.CommandError{Code: client.CodeNotFound, Text: "the object store's lists lag, and do not show the volume's backups yet", Next: "wait until they do"}
@@ -231,6 +238,18 @@ func (p *plan) prepare(ctx context.Context, at *attempt, confirm bool) {
 	if err != nil {
 		at.fail(err)
 	}
+}
+
+// checkSnapshotName refuses a snapshot that a restore by the volume's name would refuse (rule F4). The attempts ask by
+// id, which counts as a person's choice between two snapshots of one name, but here the job has chosen the id.
+func (p *plan) checkSnapshotName(ctx context.Context, at *attempt) error {
+	var id record.VolumeID
+	_ = id.UnmarshalText([]byte(at.Source)) // choose has formatted it
+	unchosen := &client.ResolveBackupRequest{ArchivePlace: p.request.ArchivePlace, At: p.request.At}
+	if err := restorer.CheckSnapshotName(ctx, p.server, unchosen, id); err != nil {
+		return operation.FailureOf(err)
+	}
+	return nil
 }
 
 // checkReaders finds the servers that cannot read the archive, and returns the reason for each. It refuses the job if

@@ -221,8 +221,9 @@ func (w *wanted) judge(o objection, plan *planned, source string, fixed bool) (s
 		replica.ErrRefused, remark, finding.Run("status", name), archived, flags))
 }
 
-// CheckSnapshotName refuses q if it names a snapshot of the archived volume id, and the living volume has reused that
-// name. The restore that follows q cannot refuse, because it gets the id and not what the user has typed.
+// CheckSnapshotName refuses q if it names a snapshot of the archived volume id, and that snapshot lies beyond a fork
+// or the living volume has reused its name. Whoever looks up an id for a user calls it, because the restore that follows
+// gets the id and not what the user has typed, and so cannot refuse.
 func CheckSnapshotName(ctx context.Context, s *server.Server, q *client.ResolveBackupRequest, id record.VolumeID) error {
 	w, _ := parseWanted(q.At, s.Wall().Local()) // the restore reports an invalid moment
 	if w.snapshot == "" {

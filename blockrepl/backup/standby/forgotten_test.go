@@ -234,5 +234,25 @@ func TestSnapshotBeyondAForkIsRefusedWithoutAMaster(t *testing.T) {
 			w.t.Errorf("the remarks %q do not offer the other branch", r.Remarks)
 		}
 		w.b.wantRestored(disk, "early", row(1))
+
+		// Bug: a job asks by id for the volumes that it has chosen by name, and the id counted as a person's choice.
+		all := func(q client.RestoreJobRequest) client.RestoreJobVolume {
+			job, err := w.b.operator().StartRestoreJob(w.t.Context(), q)
+			if err != nil || len(job.Volumes) != 1 {
+				w.t.Fatalf("%+v: got %+v, %v; want one volume", q, job, err)
+			}
+			return job.Volumes[0]
+		}
+		for _, q := range []client.RestoreJobRequest{{At: "late", DryRun: true}, {At: "late", WithSnapshots: true}, {At: "late"}} {
+			if v := all(q); v.Outcome != client.RestoreFailed || v.Code != client.CodeRefused || v.Reason != err.Error() {
+				w.t.Fatalf("%+v: got %+v, want the refusal %q", q, v, err)
+			}
+		}
+		for _, q := range []client.RestoreJobRequest{{At: "early"}, {At: "late", Volume: disk, SourceUUID: other.Volume.String()}} {
+			q.DryRun = true
+			if v := all(q); v.Outcome != client.RestorePlanned {
+				w.t.Errorf("%+v: got %+v, want a plan", q, v)
+			}
+		}
 	})
 }
