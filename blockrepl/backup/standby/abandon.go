@@ -2,9 +2,8 @@ package standby
 
 import (
 	"context"
-	"errors"
 
-	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -41,11 +40,17 @@ func (x *session) isAbandoned(ctx context.Context, m writers.Moment) (bool, erro
 	if x.cached || x.source.Manifest == nil || m.Void || m.Volume != x.state.Source.Volume {
 		return false, nil
 	}
-	abandoned, err := x.a.HasAbandoned(ctx, x.source.Manifest, m)
-	if errors.Is(err, archive.ErrUnplaced) {
-		err = finding.Errorf("%w; to copy the source anew: %v", err, finding.Run("volume remove", x.v.Name()))
-	}
-	return abandoned, err
+	return x.a.HasAbandoned(ctx, x.source.Manifest, m)
+}
+
+// adviseUnplaced returns the ways out for a standby that cannot tell its branch. Only a person can choose, because the
+// archive does not show whether the source still exists.
+func adviseUnplaced(name string) client.Advice {
+	const lost = "the source's cluster is lost"
+	const spare = "that cluster still has the volume, and nobody needs the standby's content and snapshots"
+	return finding.Advise("the standby may hold the only copy of some writes; if %s, go on with the standby's own state, without the writes that it lacks: %v; if %s, have the source copied anew: %v",
+		lost, finding.Asserting(lost, finding.Run("backup activate", name, "--accept-loss")),
+		spare, finding.Asserting(spare, finding.Run("volume remove", name)))
 }
 
 // isNewerThanDescription reports whether the source has taken the original of the snapshot b after it wrote its

@@ -69,6 +69,16 @@ func leavePrunedState(t *testing.T, clockBack time.Duration, oldPosition bool) {
 				v := b.leader(disk)
 				return v != nil && strings.Contains(b.status(disk).Standby.Failure, archive.ErrUnplaced.Error())
 			})
+			// Bug: the only advice was to remove the standby, which is the only copy if the source's cluster is lost.
+			time.Sleep(6 * time.Minute) // virtual time, until the standby is late
+			st := b.status(disk)
+			if strings.Contains(st.Reason, "volume remove") {
+				w.t.Errorf("the reason %q advises a removal", st.Reason)
+			}
+			keep, remove, _ := strings.Cut(st.Next, "backup activate "+disk+" --accept-loss")
+			if !strings.Contains(keep, "cluster is lost") || strings.Contains(keep, "volume remove") || !strings.Contains(remove, "nobody needs the standby's content and snapshots") {
+				w.t.Errorf("got %q and %q, want the activation first, and the removal only with what it loses", keep, remove)
+			}
 			b.wantActivatedOnlyOnPurpose(row(1, 2))
 			return
 		}
@@ -133,8 +143,8 @@ func (s *site) wantActivatedOnlyOnPurpose(want stamps) {
 			s.w.t.Fatalf("%+v: got %+v, %v; want a refusal", q, r, err)
 		}
 	}
-	if got := s.activate(client.ActivateRequest{Volumes: []string{disk}, AcceptLoss: true})[0]; got.Failure != "" || !got.WrongBlocks {
-		s.w.t.Errorf("got %+v, want a warning", got)
+	if got := s.activate(client.ActivateRequest{Volumes: []string{disk}, AcceptLoss: true})[0]; got.Failure != "" || !got.WrongBlocks || strings.Contains(got.Incomplete, "volume remove") {
+		s.w.t.Errorf("got %+v, want a warning that advises no removal", got)
 	}
 	s.want(disk, "", want)
 }

@@ -3,11 +3,13 @@ package standby
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
@@ -340,6 +342,9 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 			}
 			if lacksQuota(f.failure) {
 				next = finding.Manual("make room in the quota of its project; the standby then continues by itself")
+			}
+			if errors.Is(f.failure, archive.ErrUnplaced) {
+				next = adviseUnplaced(v.Name())
 			}
 			if f.leftOut {
 				// This is no step, because a program would run it in this cluster.

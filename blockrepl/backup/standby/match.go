@@ -244,7 +244,8 @@ func pairKin(policy *backupmeta.Follow, e source, here *site, kin *local, comman
 	case s.Source.Volume != e.Volume && e.Generation() == generation && e.named && kin.follows(policy):
 		p.action = client.FollowCreates
 		p.volume = nil
-		p.wait = finding.Errorf("two clusters have activated the volume, and the standby %s follows the other cluster; to get a new standby: %v", kin.Name, finding.Run("volume remove", kin.Name))
+		p.wait = finding.Errorf("two clusters have activated the volume, and the standby %s follows the other cluster; to get a new standby, %v", kin.Name,
+			finding.If("nobody needs the old one's content", finding.Run("volume remove", kin.Name)))
 		return p, wanted && !policy.Stopped
 	case s.Source.Volume != e.Volume:
 		p.retarget = true
