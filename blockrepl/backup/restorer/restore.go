@@ -200,13 +200,12 @@ func (r *restoration) begin(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	settings := r.v.State().Roster.Settings
-	r.source.Resumes = resumable(r.v) && r.plan.Resume(markOf(&r.job, earlier, settings))
+	r.source.Resumes = resumable(r.v) && r.resume(earlier)
 	r.report.Resumed = r.source.Resumes
-	if !r.source.Resumes && settings.Get(roster.KeyContinues) == "" {
+	if !r.source.Resumes && r.v.State().Roster.Settings.Get(roster.KeyContinues) == "" {
 		return r.job.ID, nil
 	}
-	return r.job.ID, r.mustNote(ctx, r.v, progressNote(&r.job, r.plan.Plan).With(roster.KeyContinues, ""))
+	return r.job.ID, r.noteStart(ctx)
 }
 
 // replay passes the archived content to put, and notes the progress now and then if the restore can be resumed. It
@@ -214,7 +213,7 @@ func (r *restoration) begin(ctx context.Context) (string, error) {
 func (r *restoration) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
 	to := r.destination(put)
 	if flush != nil && (r.source.Resumes || resumable(r.v)) {
-		return r.read(ctx, to, r.noteNowAndThen(ctx, flush, func() roster.Settings { return progressNote(&r.job, r.plan.Plan) }))
+		return r.read(ctx, to, r.noteNowAndThen(ctx, flush))
 	}
 	to.front = make([]byte, min(frontBytes, r.report.SizeBytes))
 	return r.read(ctx, to, func() {})
@@ -238,8 +237,7 @@ func (r *restoration) read(ctx context.Context, to *restoreSink, stepped func())
 	if err != nil {
 		return fmt.Errorf("restore from %s: %w", from, err)
 	}
-	end = r.plan.moment(end)
-	r.report.Number, r.report.Time, r.report.SizeBytes = uint64(end.Seq), time.Unix(0, end.Time).UTC(), to.had
+	r.plan.describe(r.report, end, to.had)
 	err = to.end()
 	r.report.WrittenBytes = to.wrote
 	return err

@@ -241,7 +241,7 @@ func (r *restoration) stagingNote() string {
 func resumption(j *populate.Job, servers []record.ServerID, found map[record.ServerID]staging.Progress, stepsOf func(string) int) (kept []record.ServerID, mark string) {
 	for _, id := range servers {
 		var n stagingNote
-		if json.Unmarshal([]byte(found[id].Note), &n) != nil || n.At != j.At || n.Seq > j.Seq || stepsOf(n.Mark) == 0 {
+		if json.Unmarshal([]byte(found[id].Note), &n) != nil || !mayContinue(j, n.At, n.Seq) || stepsOf(n.Mark) == 0 {
 			continue
 		}
 		kept = append(kept, id)

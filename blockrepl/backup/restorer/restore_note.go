@@ -69,30 +69,51 @@ func (s *Service) mustNote(ctx context.Context, v *volume.Volume, changes roster
 // other volume keeps the volume's first frontBytes in memory until the end, and an interruption loses them.
 func resumable(v *volume.Volume) bool { return strings.HasSuffix(v.Name(), client.PartialSuffix) }
 
-func progressNote(j *populate.Job, plan *restore.Plan) roster.Settings {
-	return roster.Settings("").With(roster.KeyRestoring, j.ID+","+plan.Mark())
+// resumablePart returns the plan whose progress is noted, and the prefix of its marks. In a restore with snapshots that
+// is the first stage, and the prefix keeps a restore of another state from using the note.
+func (r *restoration) resumablePart() (_ *restore.Plan, prefix string) {
+	if !r.inStages {
+		return r.plan.Plan, ""
+	}
+	first := r.plan.series[0]
+	return first.Plan, fmt.Sprintf("%s%d:", volume.StagesWord, first.Snapshot.Number)
 }
+
+func (r *restoration) progressNote() roster.Settings {
+	plan, prefix := r.resumablePart()
+	return roster.Settings("").With(roster.KeyRestoring, r.job.ID+","+prefix+plan.Mark())
+}
+
+// noteStart replaces the earlier job's notes, so that the volume no longer counts as completely restored.
+func (r *restoration) noteStart(ctx context.Context) error {
+	return r.mustNote(ctx, r.v, r.progressNote().With(roster.KeyContinues, ""))
+}
+
+// resume continues the plan where the earlier job has stopped, if that job's note allows it.
+func (r *restoration) resume(earlier *populate.Job) bool {
+	id, mark, _ := strings.Cut(r.v.State().Roster.Settings.Get(roster.KeyRestoring), ",")
+	if earlier == nil || earlier.ID != id || !mayContinue(&r.job, earlier.At, earlier.Seq) {
+		return false
+	}
+	plan, prefix := r.resumablePart()
+	mark, same := strings.CutPrefix(mark, prefix)
+	return same && plan.Resume(mark)
+}
+
+// mayContinue reports whether job j may build on a restore of the moment at that was to end with record seq.
+func mayContinue(j *populate.Job, at string, seq uint64) bool { return at == j.At && seq <= j.Seq }
 
 // noteNowAndThen returns a function to call after each step of a plan. From time to time it flushes the writes, and notes
 // the progress.
-func (r *restoration) noteNowAndThen(ctx context.Context, flush func() error, progress func() roster.Settings) func() {
+func (r *restoration) noteNowAndThen(ctx context.Context, flush func() error) func() {
 	began := time.Now()
 	noted := began
 	return func() {
 		if time.Since(noted) >= min(max(time.Since(began)/10, noteEveryMin), noteEveryMax) && flush() == nil {
-			_ = r.note(ctx, r.v, progress()) // if this fails, the previous note of progress is still valid
+			_ = r.note(ctx, r.v, r.progressNote()) // if this fails, the previous note of progress is still valid
 			noted = time.Now()
 		}
 	}
-}
-
-// markOf returns the progress mark in settings if restore job j may resume the earlier job from there, or else "".
-func markOf(j, earlier *populate.Job, settings roster.Settings) string {
-	id, mark, _ := strings.Cut(settings.Get(roster.KeyRestoring), ",")
-	if earlier == nil || earlier.ID != id || earlier.At != j.At || earlier.Seq > j.Seq {
-		return ""
-	}
-	return mark
 }
 
 // Restored describes what a restore into v would overwrite.

@@ -52,6 +52,14 @@ type planned struct {
 	cost   restore.SeriesCost
 }
 
+// describe stores in r the state that the plan reaches with the record end.
+func (p *planned) describe(r *client.FromArchiveReport, end archive.TimedPos, sizeBytes int64) {
+	end = p.moment(end)
+	r.Number = uint64(end.Seq)
+	r.Time = time.Unix(0, end.Time).UTC()
+	r.SizeBytes = sizeBytes
+}
+
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
 func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (client.FromArchiveReport, error) {
 	plan, r, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
@@ -137,10 +145,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		return nil, r, notFound(err)
 	}
 	r.SourceUUID = plan.from.Volume.String()
-	end := plan.moment(plan.End)
-	r.Number = uint64(end.Seq)
-	r.Time = time.Unix(0, end.Time).UTC()
-	r.SizeBytes = plan.Base.Size
+	plan.describe(&r, plan.End, plan.Base.Size)
 	r.VolumeBytes = max(plan.size, plan.Base.Size)
 	r.ReadBytes = plan.ReadBytes()
 	r.Unfinished = plan.Shortfall()
@@ -160,7 +165,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	}
 	if q.To == "" && r.Baseless == "" {
 		r.Lost = plan.outdated || plan.ofClone == nil && plan.Timeline < len(plan.Manifest.Timelines)-1
-		if e.Number > end.Seq {
+		if uint64(e.Number) > r.Number {
 			r.Reached = uint64(e.Number)
 		}
 	}

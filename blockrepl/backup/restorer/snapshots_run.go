@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
@@ -16,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
@@ -80,7 +78,7 @@ func (r *restoration) loadStages(ctx context.Context, earlier *populate.Job) err
 		return err
 	}
 	r.report.Resumed = len(kept) > 0 || r.resumeFirstStage(earlier)
-	if err := r.mustNote(ctx, r.v, r.firstStageNote().With(roster.KeyContinues, "")); err != nil {
+	if err := r.noteStart(ctx); err != nil {
 		return err
 	}
 	work := r.v.BeginWork("restore", r.report.ReadBytes)
@@ -152,21 +150,11 @@ func (r *restoration) keepSnapshots(ctx context.Context) ([]client.Snapshot, err
 	return kept, nil
 }
 
-// firstStagePrefix precedes the plan's mark in a note of progress. It keeps a restore of another state from using the note.
-func (r *restoration) firstStagePrefix() string {
-	return fmt.Sprintf("%s%d:", volume.StagesWord, r.plan.series[0].Snapshot.Number)
-}
-
-func (r *restoration) firstStageNote() roster.Settings {
-	return roster.Settings("").With(roster.KeyRestoring, r.job.ID+","+r.firstStagePrefix()+r.plan.series[0].Mark())
-}
-
 // resumeFirstStage continues the first stage where the earlier job has stopped. That job must not have got beyond the
 // stage, which shows in the fill that is still open.
 func (r *restoration) resumeFirstStage(earlier *populate.Job) bool {
-	mark, same := strings.CutPrefix(markOf(&r.job, earlier, r.v.State().Roster.Settings), r.firstStagePrefix())
 	fill := r.v.Fills().Now()
-	return same && fill.IsOpen() && fill.Began <= earlier.Gen && r.plan.series[0].Resume(mark)
+	return earlier != nil && fill.IsOpen() && fill.Began <= earlier.Gen && r.resume(earlier)
 }
 
 func (r *restoration) writeFirstStage(ctx context.Context, to *growingContent) (archive.TimedPos, error) {
@@ -175,7 +163,7 @@ func (r *restoration) writeFirstStage(ctx context.Context, to *growingContent) (
 			return archive.TimedPos{}, err
 		}
 	}
-	stepped := r.noteNowAndThen(ctx, to.Flush, r.firstStageNote)
+	stepped := r.noteNowAndThen(ctx, to.Flush)
 	return r.plan.series[0].Restore(ctx, to, func(int) { stepped() })
 }
 
@@ -215,8 +203,7 @@ func (r *restoration) loadStage(ctx context.Context, stage *restore.Stage, wrote
 	if err = cmp.Or(err, to.Flush()); err != nil {
 		return err
 	}
-	end = r.plan.moment(end)
-	r.report.Number, r.report.Time, r.report.SizeBytes = uint64(end.Seq), time.Unix(0, end.Time).UTC(), to.Size()
+	r.plan.describe(r.report, end, to.Size())
 	s := stage.Snapshot
 	if err := to.Resize(cmp.Or(s.Size, r.report.VolumeBytes)); err != nil || s.Name == "" {
 		return err
