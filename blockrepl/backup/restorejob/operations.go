@@ -12,8 +12,7 @@ import (
 
 // Comes from: every step of a restore. Does: calls the step's operation. Goes to: package operation.
 
-// Operations are the steps of a restore. A *client.Client has them too, so that a command can run the same sequence for
-// a server that is too old to run it.
+// Operations are the steps of a restore. A *client.Client has them too, so that a test can script the answers.
 type Operations interface {
 	ClusterStatus(ctx context.Context, detail string) (client.ClusterStatus, error)
 	StatusOf(ctx context.Context, q client.StatusQuery) (client.ClusterStatus, error)

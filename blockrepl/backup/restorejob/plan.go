@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -77,6 +78,8 @@ func (s *Service) findSource(ctx context.Context, q *client.RestoreJobRequest) (
 type plan struct {
 	cluster
 	server  *server.Server
+	store   objstore.Store
+	key     archive.Key
 	catalog *inventory.Catalog
 	volumes []*attempt
 }
@@ -99,9 +102,13 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 		return nil, err
 	}
 	p := &plan{cluster: cluster{reach: s.reach, request: &o.Request, status: &status}, server: s.server}
-	if p.catalog, o.Archive, err = s.readCatalog(ctx, o.Request.ArchivePlace); err != nil {
+	if p.store, p.key, err = s.server.OpenArchive(o.Request.ArchivePlace); err != nil {
 		return nil, err
 	}
+	if p.catalog, err = s.readCatalog(ctx, p.store, p.key); err != nil {
+		return nil, err
+	}
+	o.Archive = p.store.String()
 	p.askContents(ctx)
 	moment, _ := client.ParseMoment(o.Request.At, s.server.Wall().Local()) // zero for the newest state and for a snapshot
 	ch := choice{request: &o.Request, at: moment.Time, catalog: p.catalog, own: &status, contents: p.contents}
@@ -114,7 +121,8 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 		if err := p.catalog.DamageWithoutEntry; err != nil {
 			o.Damaged = clip(err.Error())
 		}
-		o.Tampering = s.tamperingHint(ctx, o.Request.ArchivePlace, p.catalog)
+		// Without this hint the job would restore only the volumes that were not deleted or overwritten, and say nothing.
+		o.Tampering = s.server.TamperingHint(ctx, p.store, p.key, p.catalog.Suspects()...)
 	}
 	if err := p.checkCluster(cluster); err != nil {
 		return nil, err
@@ -128,39 +136,25 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 	return p, cmp.Or(ctx.Err(), err)
 }
 
-// readCatalog returns the volumes of an archive, which has at least one, and the archive's name.
-func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*inventory.Catalog, string, error) {
-	store, key, err := s.server.OpenArchive(place)
-	if err != nil {
-		return nil, "", err
-	}
+// readCatalog returns the volumes of an archive, which has at least one.
+func (s *Service) readCatalog(ctx context.Context, store objstore.Store, key archive.Key) (*inventory.Catalog, error) {
 	catalog, err := s.server.ReadCatalog(ctx, store, key)
 	if err == nil {
 		err = catalog.CheckKey()
 	}
 	switch {
 	case errors.Is(err, archive.ErrKey):
-		return nil, "", err
+		return nil, err
 	case err != nil:
-		return nil, "", &client.CommandError{Code: client.CodeRefused, Cause: client.CauseArchive, Text: err.Error()} // a timeout is a refusal too, because nothing was changed
+		return nil, &client.CommandError{Code: client.CodeRefused, Cause: client.CauseArchive, Text: err.Error()} // a timeout is a refusal too, because nothing was changed
 	case len(catalog.Entries) == 0 && catalog.Damage != nil:
-		return nil, "", &client.CommandError{Code: client.CodeDamaged, Cause: client.CauseDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %v", store, catalog.FirstDamage),
+		return nil, &client.CommandError{Code: client.CodeDamaged, Cause: client.CauseDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %v", store, catalog.FirstDamage),
 			Next: s.server.TamperingHint(ctx, store, key, catalog.Suspects()...)}
 	case len(catalog.Entries) == 0:
-		return nil, "", &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("backup restore: %s lists no volume", store),
+		return nil, &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("backup restore: %s lists no volume", store),
 			Next: cmp.Or(s.server.TamperingHint(ctx, store, key), "check the address and its prefix, or wait if the object store's lists lag")}
 	}
-	return catalog, store.String(), nil
-}
-
-// tamperingHint returns the hint to use --as-of if volumes were deleted or overwritten, or "". Without it the job would
-// restore only the other volumes, and say nothing.
-func (s *Service) tamperingHint(ctx context.Context, place client.ArchivePlace, c *inventory.Catalog) string {
-	store, key, err := s.server.OpenArchive(place)
-	if err != nil {
-		return ""
-	}
-	return s.server.TamperingHint(ctx, store, key, c.Suspects()...)
+	return catalog, nil
 }
 
 // askContents asks every volume of the cluster what it holds, and stores the answers in p.contents. It skips that for a

@@ -32,6 +32,7 @@
 //	rows.go     the spec and the volumes in the directory; pure
 //	tend.go     starts, stops and takes over the jobs that the directory lists
 //	run.go      runs one job: its volumes side by side, their retries, and the progress
+//	try.go      one attempt of a job
 //	prepare.go  decides how to restore one volume, given what the cluster has now
 //	attended.go decides that for a sender who waits
 //	fill.go     carries either out; operations.go has its calls

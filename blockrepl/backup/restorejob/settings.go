@@ -24,11 +24,7 @@ func (s *Service) adoptSettings(ctx context.Context, o *spec, p *plan) *client.A
 	if !o.bringsSettings() {
 		return nil
 	}
-	store, key, err := s.server.OpenArchive(o.Request.ArchivePlace)
-	if err != nil {
-		return settingsync.Result{Err: err}.Report()
-	}
-	a := settingsync.NewAdoption(settingsync.Archive{Store: store, Key: key}, o.Request.DryRun)
+	a := settingsync.NewAdoption(settingsync.Archive{Store: p.store, Key: p.key}, o.Request.DryRun)
 	a.Restore = true
 	for _, v := range p.volumes {
 		if !v.isPending() && v.Outcome != client.RestorePresent {
