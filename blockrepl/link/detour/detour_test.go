@@ -178,7 +178,28 @@ func TestSlavesTakeTurnsWithPieces(t *testing.T) {
 	m.send(b, 5, 9, "5..7 via c")
 	m.send(b, 1, 7, "1..7") // it has asked for them again
 	m.send(d, 8, 9, "8..9") // it is not in sync
-	m.send(b, 8, 9, "8..9 for [c]")
+}
+
+// Frames often alternate between two sizes, so turns by frames would give one slave all the large ones.
+func TestSlaveThatHasPassedOnFewerBytesIsNext(t *testing.T) {
+	m := newMaster(t)
+	m.send(c, 1, 4, "1..4 via b")
+	m.send(c, 5, 6, "5..6 for [b]")
+	m.send(c, 7, 9, "7..9 for [b]")
+	m.send(c, 10, 11, "10..11 via b")
+}
+
+func TestShunnedRelayMakesUpNoTurns(t *testing.T) {
+	m := newMaster(t)
+	m.send(c, 1, 2, "1..2 via b")
+	m.Missed(0, c, &wire.Missed{Epoch: epoch, To: c, First: 1})
+	for _, first := range []record.Seq{3, 7, 11} {
+		m.send(c, first, first+3, fmt.Sprintf("%d..%d for [b]", first, first+3))
+	}
+	m.now = shunMin
+	m.send(c, 15, 17, "15..17 via b")
+	m.send(c, 18, 20, "18..20 via b")
+	m.send(c, 21, 23, "21..23 for [b]")
 }
 
 func TestLoneWritesGoDirectly(t *testing.T) {

@@ -1,6 +1,6 @@
 // Package detour makes each record leave the master once, while the master's link limits the writes. The master sends a
 // frame to one slave, the relay, which passes the records on to the other slaves, the targets. The slaves in sync take
-// turns as the relay.
+// turns as the relay, so that each passes on as many bytes.
 //
 //	master                         relay                        target
 //	  ├── PassOn: records 7..9 ─────►├── Passed: records 7..9 ────►│

@@ -35,7 +35,7 @@ type Router struct {
 	epoch    record.Epoch
 	frontier record.Seq // the last record that any link has sent
 	plans    []*plan    // Invariant: ascending, and without overlap
-	turn     int        // counts the plans
+	level    int64      // what the last relay had passed on before its turn; a relay that was left out continues from there
 	wasLone  bool       // the last frame beyond the frontier was the only write in flight
 	relays   map[record.ServerID]*reputation
 }
@@ -59,7 +59,8 @@ type leg struct {
 
 // reputation says how a slave has done as a relay.
 type reputation struct {
-	served    int // frames since the last miss
+	passed    int64 // bytes, which decide whose turn it is
+	served    int   // frames since the last miss
 	pause     time.Duration
 	shunUntil time.Duration
 }
@@ -123,17 +124,20 @@ func (r *Router) addPlan(now time.Duration, recs []*record.Record, links []Link)
 	}
 	p.within = min(patienceLeast+patienceTimes*(p.wait+takes), r.PatienceMax)
 	r.plans = append(r.plans, p)
+	reputation := r.reputationOf(relay.Peer)
+	r.level = max(r.level, reputation.passed)
+	reputation.passed = r.level + bytesOf(recs)
 }
 
-// nextRelay returns the slave whose turn it is, among those that are not shunned.
-func (r *Router) nextRelay(now time.Duration, links []Link) (Link, bool) {
-	for range links {
-		r.turn++
-		if l := links[r.turn%len(links)]; now >= r.reputationOf(l.Peer).shunUntil {
-			return l, true
+// nextRelay returns the slave that has passed on the fewest bytes, among those that are not shunned.
+func (r *Router) nextRelay(now time.Duration, links []Link) (relay Link, ok bool) {
+	var fewest int64
+	for _, l := range links {
+		if p := r.reputationOf(l.Peer); now >= p.shunUntil && (!ok || p.passed <= fewest) {
+			relay, fewest, ok = l, p.passed, true
 		}
 	}
-	return Link{}, false
+	return relay, ok
 }
 
 // piece returns the first records of recs that a link of that rate sends in pieceTime, and at least one.
