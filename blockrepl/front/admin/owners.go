@@ -108,7 +108,7 @@ func (d *API) projectOfNewName(ctx context.Context, q *Request, name string) (di
 	t := d.server.Directory().Metadata()
 	scope := d.server.Scope(ctx)
 	// The scratch volume of a drill belongs to no project, but the dry run of a drill plans that volume. So does a
-	// restore that is resumed; see restorejob.TrialName.
+	// restore that is resumed; see trialName in package restorejob.
 	trial := q.DryRun || !q.Route.Changes
 	if uuid, isDrill := strings.CutPrefix(name, client.DrillName("")); trial && isDrill && !status.ParseUUID(uuid).IsZero() {
 		return t.ProjectOf("", status.ParseUUID(uuid)), nil
