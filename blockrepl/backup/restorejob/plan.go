@@ -130,7 +130,14 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 	for _, row := range rows {
 		p.volumes = append(p.volumes, &attempt{volumeRow: row, cluster: p.cluster})
 	}
-	each(p.pending(), lookupsMax, func(at *attempt) { p.prepare(ctx, at, ch.unrecorded[at.Volume]) })
+	chosen := p.pending()
+	each(chosen, lookupsMax, func(at *attempt) { p.prepare(ctx, at, ch.unrecorded[at.Volume]) })
+	taken := takenBy(s.server.Directory().Metadata(), func(other *spec) bool { return maySee(o.Operator, other.Operator) })
+	for _, at := range chosen {
+		if at.Outcome == client.RestoreFailed && taken[at.Volume] != "" { // the obstacle may be that job's partial volume
+			at.failAsTaken(taken[at.Volume])
+		}
+	}
 	p.noteSpace()
 	o.Blind, err = p.checkReaders(ctx)
 	return p, cmp.Or(ctx.Err(), err)

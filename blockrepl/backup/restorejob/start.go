@@ -190,17 +190,27 @@ func (s *Service) join(ctx context.Context, o *spec) (client.RestoreJob, error) 
 // failTaken fails each pending volume that a running job is already restoring. It ignores the job except, which may be
 // nil.
 func failTaken(t *directory.Metadata, volumes []volumeRow, except *spec) {
+	taken := takenBy(t, func(o *spec) bool { return except == nil || o.Job != except.Job })
+	for i := range volumes {
+		if v := &volumes[i]; v.isPending() && taken[v.Volume] != "" {
+			v.failAsTaken(taken[v.Volume])
+		}
+	}
+}
+
+// takenBy returns the volumes that the selected running jobs have yet to restore, each with its job's id.
+func takenBy(t *directory.Metadata, selects func(*spec) bool) map[string]string {
 	taken := map[string]string{}
 	pendingIn(t, func(o *spec, v *volumeRow) {
-		if except == nil || o.Job != except.Job {
+		if selects(o) {
 			taken[v.Volume] = o.Job
 		}
 	})
-	for i := range volumes {
-		if v := &volumes[i]; v.isPending() && taken[v.Volume] != "" {
-			v.fail(refusal(fmt.Sprintf("the job %s is restoring the volume", taken[v.Volume]), "wait for that job, or stop it: "+finding.Run("backup restore", "--cancel", taken[v.Volume]).Text))
-		}
-	}
+	return taken
+}
+
+func (v *volumeRow) failAsTaken(job string) {
+	v.fail(refusal(fmt.Sprintf("the job %s is restoring the volume", job), "wait for that job, or stop it: "+finding.Run("backup restore", "--cancel", job).Text))
 }
 
 // store has a majority store a planned job under an id, unless there is nothing to restore. The spec is stored last, so

@@ -79,6 +79,7 @@ func TestRestoreJobKeepsItsBackupsUntilItIsCanceled(t *testing.T) {
 		job, err := o.Operator(1).StartRestoreJob(o.T.Context(), client.RestoreJobRequest{})
 		o.Must(nil, err)
 		o.do("backup remove db --yes --accept-loss", term.ExitRefused, "the job "+job.ID+" is restoring from the backups of db")
+		time.Sleep(time.Second) // so the job creates db.partial while the next one is planned
 		o.do("backup restore --all db --copies 2", term.ExitRefused, "is restoring the volume; wait for that job")
 		o.awaitFilling()
 		o.do("backup restore --cancel "+job.ID, 0, "canceled the job "+job.ID)
