@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
 // Gate admits the requests of one volume's clients, or the steps of one copier (background copy), in the order of their
@@ -131,10 +133,7 @@ func (p Pass) Leave() {
 
 func (g *Gate) wakeLocked() {
 	if len(g.waiting) > 0 {
-		select {
-		case g.waiting[0] <- struct{}{}:
-		default:
-		}
+		clock.Signal(g.waiting[0])
 	}
 }
 

@@ -62,10 +62,7 @@ func (l *upstream) use(f func(*upstream) error) error {
 
 func (l *upstream) endCall() {
 	if l.calls.Add(-1) == 0 && l.ctx.Err() != nil {
-		select {
-		case l.idle <- struct{}{}:
-		default:
-		}
+		clock.Signal(l.idle)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
@@ -136,20 +137,13 @@ func (g *gateway) runCleanUp(ctx context.Context, tried func()) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if !sleep(ctx, afterFailedCleanUp.After(failures)) {
+		if !clock.Sleep(ctx, afterFailedCleanUp.After(failures)) {
 			return
 		}
 	}
 }
 
 func (g *gateway) now() time.Duration { return time.Since(g.began) }
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
 
 // serve sends reports and handles their answers, until end is closed or isDone reports true.
 func (g *gateway) serve(ctx context.Context, end <-chan struct{}, isDone func() bool) {
@@ -319,7 +313,7 @@ func (g *gateway) define(ctx context.Context, list []Share) {
 // runPrompts waits for the server's prompts, and turns each into a report. It ends with ctx.
 func (g *gateway) runPrompts(ctx context.Context) {
 	known := election.Prompts{Process: g.process}
-	for pause := time.Duration(0); sleep(ctx, pause); {
+	for pause := time.Duration(0); clock.Sleep(ctx, pause) && ctx.Err() == nil; {
 		var got election.Prompts
 		waiting, cancel := context.WithTimeout(ctx, election.WaitMax+reportTimeout)
 		err := g.Client.PostAsGateway(waiting, election.WaitPath, known, &got)
@@ -335,20 +329,9 @@ func (g *gateway) runPrompts(ctx context.Context) {
 		default:
 			pause = 0
 			known.Count = got.Count
-			signal(g.news)
+			clock.Signal(g.news)
 		}
 	}
-}
-
-// sleep waits for d, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }
 
 // stop releases all shares, and reports until other gateways have them. cancel ends ctx.

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -22,7 +23,7 @@ func (h *stuckHost) CleanUp(ctx context.Context) error {
 	if h.cleanUps.Add(1) > 1 {
 		return nil
 	}
-	sleep(ctx, time.Minute)
+	clock.Sleep(ctx, time.Minute)
 	return errors.New("the kernel has not let go")
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 )
@@ -75,7 +76,7 @@ func (st *state) call(ctx context.Context, store bool, data []byte) ([]byte, err
 			return reply.Data, err
 		}
 		pause = stateRetry.Next(pause)
-		if !sleep(ctx, pause) {
+		if !clock.Sleep(ctx, pause) {
 			return nil, fmt.Errorf("%w; the last attempt: %v", context.Cause(ctx), err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
@@ -62,7 +63,7 @@ func (w *worker) tell(event func(now time.Duration)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	event(w.g.now())
-	signal(w.wake)
+	clock.Signal(w.wake)
 }
 
 func (w *worker) obey(number uint64, sentAt time.Duration, order *election.Order) {
@@ -132,7 +133,7 @@ func (w *worker) run(ctx context.Context) {
 		wait, ended := w.advance(ctx)
 		if ended {
 			notice.Forget(w.logAbout(&w.taken))
-			signal(w.g.news)
+			clock.Signal(w.g.news)
 			return
 		}
 		timer.Reset(wait)
@@ -183,7 +184,7 @@ func (w *worker) advance(ctx context.Context) (wait time.Duration, ended bool) {
 			continue
 		}
 		if hasNews {
-			signal(w.g.news)
+			clock.Signal(w.g.news)
 		}
 		return wait, ended
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 )
 
@@ -76,21 +77,10 @@ func (r *recorder) audit(ctx context.Context) error {
 
 // runAudits returns when ctx ends, or the reservations can no longer be trusted.
 func (r *recorder) runAudits(ctx context.Context) error {
-	for {
-		if err := pause(ctx, auditInterval); err != nil {
-			return err
-		}
+	for clock.Sleep(ctx, auditInterval) {
 		if err := r.audit(ctx); err != nil {
 			return err
 		}
 	}
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return context.Cause(ctx)
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 )
@@ -62,7 +63,7 @@ func (s *server) lease() time.Duration {
 
 // runBacklogWatch looks at the backlog until the export ends.
 func (s *server) runBacklogWatch() {
-	for pause(s.ctx, min(s.lease()/looksPerLease, lookIntervalMax)) {
+	for clock.Sleep(s.ctx, min(s.lease()/looksPerLease, lookIntervalMax)) {
 		unread := s.network.connections().unread
 		counters, inFlight := s.volume.activity()
 		s.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
@@ -79,7 +80,7 @@ func (s *server) runGrace() {
 	defer notice.While(s.log, false, stuck)
 	refusals := 0
 	looked := time.Now()
-	for pause(s.ctx, graceInterval) {
+	for clock.Sleep(s.ctx, graceInterval) {
 		// A longer gap may be a hang of this process, in which the share had no address.
 		elapsed := min(time.Since(looked), 2*graceInterval)
 		looked = time.Now()

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 	"github.com/vishvananda/netlink"
@@ -111,7 +112,7 @@ func (r *rig) eventually(what string, happened func() bool) {
 	ctx, cancel := context.WithTimeout(r.Context(), eventuallyMax)
 	defer cancel()
 	for !happened() {
-		if !pause(ctx, 20*time.Millisecond) {
+		if !clock.Sleep(ctx, 20*time.Millisecond) {
 			r.Fatalf("waited in vain until %s", what)
 		}
 	}

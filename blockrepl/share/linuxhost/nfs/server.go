@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/election"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
@@ -187,10 +188,7 @@ func (s *server) Update(_ context.Context, share gateway.Share) error {
 	s.mu.Lock()
 	s.leases.lease = share.Lease()
 	s.mu.Unlock()
-	select {
-	case s.resized <- struct{}{}:
-	default:
-	}
+	clock.Signal(s.resized)
 	return s.access.update(share)
 }
 
@@ -204,7 +202,7 @@ func (s *server) Drain(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeMax)
 	defer cancel()
 	before, _ := s.volume.activity()
-	for pause(ctx, drainQuietTime) {
+	for clock.Sleep(ctx, drainQuietTime) {
 		now, inFlight := s.volume.activity()
 		if now == before && !inFlight && !s.network.connections().sending && !s.relay.Load().isSending() {
 			return
@@ -235,7 +233,7 @@ func (s *server) runGrowth() {
 
 // runHealth examines the export, so that Check need not wait for anything.
 func (s *server) runHealth() {
-	for pause(s.ctx, healthInterval) {
+	for clock.Sleep(s.ctx, healthInterval) {
 		s.fail(s.keepDelegationsOff())
 		if err := s.volume.check(); err != nil {
 			s.fail(fmt.Errorf("the file system on %s has failed: %w; see the kernel's log", s.request.Device, err))
@@ -248,20 +246,10 @@ func (s *server) runHealth() {
 // runUpkeep follows the clients' addresses, and expires clients that have been silent for long.
 func (s *server) runUpkeep() {
 	var silent silences
-	for pause(s.ctx, upkeepInterval) {
+	for clock.Sleep(s.ctx, upkeepInterval) {
 		clients := listClients(s.dir)
 		s.fail(s.ledger.updateAddresses(s.ctx, clients))
 		silent = silent.after(upkeepInterval, clients)
 		s.expireSilent(clients, silent)
-	}
-}
-
-// pause waits, and returns false if ctx has ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
 	}
 }

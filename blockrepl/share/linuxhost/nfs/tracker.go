@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
 // nfsd tells which clients may reclaim after a restart through a pipe, in the messages of the kernel's header
@@ -55,7 +57,7 @@ func track(ctx context.Context, dir shareDir, record recorder, refused func(erro
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.EPIPE) {
 			return fmt.Errorf("answer nfsd about its clients: %w", err)
 		}
-		pause(ctx, retryInterval)
+		clock.Sleep(ctx, retryInterval)
 	}
 }
 
