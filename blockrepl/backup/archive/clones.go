@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -62,7 +63,7 @@ func (s *SameAs) With(own *SameAs) *SameAs {
 	next.Ended = cmp.Or(s.Ended, own.Ended)
 	next.Wrong = s.Wrong || own.Wrong
 	if own.First <= s.Last && (own.Last > s.Last || !own.Lasts()) {
-		next.Until = Later(own.Until, s.Until)
+		next.Until = order.Later(own.Until, s.Until)
 		if own.Last > s.Last {
 			next.Last = own.Last
 			next.EpochSum = own.EpochSum

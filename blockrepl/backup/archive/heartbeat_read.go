@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -305,7 +306,7 @@ func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 			sign.Time = time.Unix(0, n.Ended).UTC()
 		}
 		signs = append(signs, sign)
-		news.Seen = Later(news.Seen, sign.Time)
+		news.Seen = order.Later(news.Seen, sign.Time)
 		news.Digests = append(news.Digests, n.Digest)
 		if n.Ended == 0 && time.Since(b.arrived) < LiveFor {
 			news.add(n)
@@ -354,12 +355,4 @@ func (n News) SegmentsAfter(at record.Pos) (chain []LogSegment) {
 		at = n.segments[i].To
 	}
 	return chain
-}
-
-// Later returns the later of two times.
-func Later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }

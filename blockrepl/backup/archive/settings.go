@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -84,7 +85,7 @@ func ListFragments(ctx context.Context, s objstore.Store) (list []Fragment, err 
 func SplitFragments(all []Fragment, now time.Time) (needed, obsolete []Fragment) {
 	var storeNow time.Time // a fragment expires only if the store's clock agrees
 	for _, p := range all {
-		storeNow = Later(storeNow, p.Stored)
+		storeNow = order.Later(storeNow, p.Stored)
 	}
 	cutoff := min(now.UnixMicro(), storeNow.UnixMicro()) - TrailKept.Microseconds()
 	coveredFrom := map[Series]int64{}

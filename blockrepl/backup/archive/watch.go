@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 )
 
 // Comes from: Audit. Does: finds in an audit's listing the log segments that somebody may have replaced, and reads only
@@ -55,9 +56,7 @@ func (w *Watch) checkSegments(ctx context.Context, a *Archive, chain []LogSegmen
 			suspects = append(suspects, p)
 			unread[p] = true
 		}
-		if stored.After(latest) {
-			latest = stored
-		}
+		latest = order.Later(stored, latest)
 	}
 	w.end = end
 	w.stored = latest

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 )
 
 // RestoreSlots bounds the restore jobs that the directory holds. A new job takes the slot of a job that has ended,
@@ -51,7 +52,7 @@ func RestoreKey(slot, row int) directory.Key {
 func (r Restore) Entry() directory.Entry { return directory.EntryOf(r) }
 
 func (r *Restore) compare(o *Restore) int {
-	return cmp.Or(cmp.Compare(r.Run, o.Run), cmp.Compare(r.Job, o.Job), directory.CompareFlags(r.Ended, o.Ended),
+	return cmp.Or(cmp.Compare(r.Run, o.Run), cmp.Compare(r.Job, o.Job), order.Flags(r.Ended, o.Ended),
 		cmp.Compare(r.Takeovers, o.Takeovers), cmp.Compare(r.Version, o.Version), directory.CompareEncoded(r, o))
 }
 

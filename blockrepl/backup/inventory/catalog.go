@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -141,7 +142,7 @@ func (c *Catalog) Seen(ctx context.Context, a *archive.Archive) (time.Time, erro
 		return time.Time{}, err
 	}
 	lastVolumeHeartbeat, err := a.LastVolumeHeartbeat(ctx)
-	return archive.Later(lastVolumeHeartbeat, c.beats.Of(a.Volume).Seen), err
+	return order.Later(lastVolumeHeartbeat, c.beats.Of(a.Volume).Seen), err
 }
 
 // CheckKey returns ErrKey if the key opens none of the archive's volumes. Clusters with different keys may share one.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -264,7 +265,7 @@ func (r *CatalogReader) seen(ctx context.Context, a *archive.Archive) (_ time.Ti
 		r.volumeHeartbeats[a.Volume] = p
 		r.mu.Unlock()
 	}
-	return archive.Later(p.time, r.beats.Of(a.Volume).Seen), nil
+	return order.Later(p.time, r.beats.Of(a.Volume).Seen), nil
 }
 
 // CatalogDigest returns a number that changes when a volume appears or gets a new description. It takes two listings

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -122,7 +123,7 @@ func cloneNeedOf(ctx context.Context, c *inventory.Catalog, a *archive.Archive, 
 	case n.partly || e.LeftOut():
 		n.past = cmp.Or(s.Ended, e.Written)
 	case !c.History.InForce(e.Volume) && len(periods) > 0:
-		n.past = archive.Later(periods[len(periods)-1].Until, e.Seen) // a volume that was replaced may still run
+		n.past = order.Later(periods[len(periods)-1].Until, e.Seen) // a volume that was replaced may still run
 	}
 	return n, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -35,7 +36,7 @@ func Prune(ctx context.Context, a *archive.Archive, l *archive.Lock, keep Keep, 
 		return 0, err
 	}
 	p := &pruning{a: a, keep: keep, lock: l, began: l.Now()}
-	s, err := p.shelveByNames(ctx, earlier(now, p.began))
+	s, err := p.shelveByNames(ctx, order.Earlier(now, p.began))
 	if err != nil {
 		return 0, err
 	}
@@ -45,13 +46,6 @@ func Prune(ctx context.Context, a *archive.Archive, l *archive.Lock, keep Keep, 
 	}
 	err = p.carryOut(ctx, g)
 	return p.deleted.Objects, err
-}
-
-func earlier(a, b time.Time) time.Time {
-	if b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // pruning is one deletion of a volume's expired backups.

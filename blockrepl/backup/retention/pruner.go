@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -163,7 +164,7 @@ func (p *pruning) planRenewing(ctx context.Context) (g *garbage, pins pinned, er
 	if p.lock != nil {
 		renewer.Go(func() { lost = p.lock.RenewUntil(ctx, planned) })
 	}
-	s, pins, err := p.shelveBySettled(ctx, earlier(time.Now(), p.began))
+	s, pins, err := p.shelveBySettled(ctx, order.Earlier(time.Now(), p.began))
 	if err == nil {
 		g, err = p.findGarbage(ctx, s)
 	}
@@ -297,7 +298,7 @@ func checkEnded(ctx context.Context, c *inventory.Catalog, a *archive.Archive, e
 	bases, err := objstore.ListObjects(ctx, a.Store, a.Dir(objstore.BasesDir))
 	_, replaced := c.History.ReplacedBy(e.Volume)
 	restorable := len(bases) > 0 || e.Unwritten || e.SameAs.Lasts()
-	if err == nil && (time.Since(archive.Later(seen, e.Written)) < SilentFor || restorable && !replaced) {
+	if err == nil && (time.Since(order.Later(seen, e.Written)) < SilentFor || restorable && !replaced) {
 		return fmt.Errorf("%w: the archive does not say that volume %s was removed", ErrNeeded, e.Name)
 	}
 	return err

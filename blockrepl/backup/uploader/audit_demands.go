@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 )
 
 // Comes from: `backup wait`, through forgotten.go. Does: has the rounds audit the volume and its snapshots, because the
@@ -53,9 +54,7 @@ func (d *auditDemands) demand(since time.Time) (ticket uint64, isNew bool) {
 			return audit.ticket, false
 		}
 	}
-	if since.After(d.since) {
-		d.since = since
-	}
+	d.since = order.Later(since, d.since)
 	d.issued++
 	d.failure = nil
 	return d.issued, true
@@ -96,9 +95,7 @@ func (d *auditDemands) pending() (since time.Time, ok bool) {
 func (d *auditDemands) pass(listed time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if listed.Before(d.running.began) {
-		d.running.began = listed
-	}
+	d.running.began = order.Earlier(d.running.began, listed)
 	d.passed = d.running
 	d.damaged = false
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 )
 
 // Kind names a job and says when its steps run. A step is one run of the job's function.
@@ -98,9 +99,7 @@ func (j *Job) WakeIn(d time.Duration) {
 }
 
 func (j *Job) wakeLocked(at time.Time) {
-	if at.Before(j.retryAt) {
-		j.retryAt = at
-	}
+	j.retryAt = order.Earlier(j.retryAt, at)
 	if !j.kind.Offered && !j.queued {
 		j.planLocked(at)
 	}

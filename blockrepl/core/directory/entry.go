@@ -157,14 +157,3 @@ func Encode(v any) []byte {
 	}
 	return b
 }
-
-// CompareFlags orders false before true.
-func CompareFlags(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return 1
-	}
-	return -1
-}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -183,10 +184,10 @@ func (s Seats) CompareRoster(epoch record.Epoch, number uint64) int {
 
 // Compare orders two namings of a volume. Of concurrent changes, a removal wins.
 func (n Naming) Compare(o Naming) int {
-	order := cmp.Or(cmp.Compare(n.Change, o.Change), CompareFlags(o.State == New, n.State == New), CompareFlags(o.Pending, n.Pending),
+	c := cmp.Or(cmp.Compare(n.Change, o.Change), order.Flags(o.State == New, n.State == New), order.Flags(o.Pending, n.Pending),
 		cmp.Compare(slices.Index(volumeStates, n.State), slices.Index(volumeStates, o.State)))
-	if order != 0 {
-		return order
+	if c != 0 {
+		return c
 	}
 	return CompareEncoded(n, o)
 }

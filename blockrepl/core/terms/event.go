@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -154,21 +155,10 @@ func (e Event) identity() Event {
 // compareEvents orders the events that change the name before all others. Of two entries for the same event, the more
 // precise one comes first.
 func compareEvents(a, b Event) int {
-	return cmp.Or(compareFlags(b.Cause.changesName(), a.Cause.changesName()), cmp.Compare(a.Change, b.Change), cmp.Compare(a.Generation, b.Generation),
+	return cmp.Or(order.Flags(b.Cause.changesName(), a.Cause.changesName()), cmp.Compare(a.Change, b.Change), cmp.Compare(a.Generation, b.Generation),
 		a.Time.Compare(b.Time), b.Yielded.Compare(a.Yielded), cmp.Compare(b.Since, a.Since), a.NamedBy.Compare(b.NamedBy),
-		cmp.Compare(a.Cause, b.Cause), cmp.Compare(a.Name, b.Name), compareFlags(a.Derived, b.Derived), compareFlags(a.SameName, b.SameName),
+		cmp.Compare(a.Cause, b.Cause), cmp.Compare(a.Name, b.Name), order.Flags(a.Derived, b.Derived), order.Flags(a.SameName, b.SameName),
 		slices.Compare(a.Origin.Volume[:], b.Origin.Volume[:]), cmp.Compare(a.Origin.Number, b.Origin.Number))
-}
-
-// compareFlags orders false before true.
-func compareFlags(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return 1
-	}
-	return -1
 }
 
 // Newest returns a merged log without its oldest events. It keeps at most limit events that change the name, and at

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -90,16 +91,9 @@ func (t *Term) hasHiddenSuccessor(at time.Time) bool {
 func (t *Term) end(at time.Time, by record.VolumeID) {
 	if t.Lasts() || at.Before(t.Until) {
 		earliest := time.Time{}.Add(1) // the zero time would mean that the term lasts
-		t.Until = later(later(at, t.From), earliest)
+		t.Until = order.Later(order.Later(at, t.From), earliest)
 		t.endedBy = by
 	}
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }
 
 // Words holds the program's conventions that a History needs: how times are printed, and which names are temporary.
@@ -211,7 +205,7 @@ func (v *volume) inOrder() (list []Event) {
 			next = &contents
 		}
 		e := (*next)[0]
-		e.Time = later(e.Time, list[len(list)-1].Time)
+		e.Time = order.Later(e.Time, list[len(list)-1].Time)
 		list = append(list, e)
 		*next = (*next)[1:]
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -109,17 +110,6 @@ func (p *copiesPlan) leaver() record.ServerID {
 		return []bool{p.roster.HasInSync(id), !s.Away, s.Unfit == "", !slices.ContainsFunc(roster.Without(copies, id), sameZone), p.hasWriter(id)}
 	}
 	return slices.MinFunc(roster.Without(copies, p.roster.Master()), func(a, b record.ServerID) int {
-		return cmp.Or(slices.CompareFunc(merits(a), merits(b), compareBools), b.Compare(a))
+		return cmp.Or(slices.CompareFunc(merits(a), merits(b), order.Flags), b.Compare(a))
 	})
-}
-
-// compareBools orders false before true.
-func compareBools(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case b:
-		return -1
-	}
-	return 1
 }

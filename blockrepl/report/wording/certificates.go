@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 )
 
 // CertificateNote is a warning about certificates that expire soon or have expired, and that one action replaces.
@@ -49,9 +50,7 @@ func CertificateNotes(servers []client.ServerStatus) (notes []CertificateNote) {
 			}
 			g := groups[k]
 			g.servers = append(g.servers, servers[i].Server)
-			if c.Ends.Before(g.first) {
-				g.first = c.Ends
-			}
+			g.first = order.Earlier(g.first, c.Ends)
 		}
 	}
 	for k, g := range groups {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharespec"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -108,7 +109,7 @@ func (s Share) Entry() directory.Entry { return directory.EntryOf(s) }
 
 func (s *Share) merge(o *Share) Share {
 	merged := *s
-	if cmp.Or(s.Version.Compare(o.Version), directory.CompareFlags(o.Pending, s.Pending), directory.CompareEncoded(s.Definition, o.Definition)) < 0 {
+	if cmp.Or(s.Version.Compare(o.Version), order.Flags(o.Pending, s.Pending), directory.CompareEncoded(s.Definition, o.Definition)) < 0 {
 		merged = *o
 	}
 	merged.Promised = slices.MaxFunc([]directory.Ballot{s.Promised, o.Promised}, directory.Ballot.Compare)
@@ -239,8 +240,8 @@ func WhyUnservable(t *directory.Metadata, s *Share) string {
 		return "it is stopped"
 	}
 	for _, rival := range Rivals(t, s.Volume, s.Definition) {
-		order := cmp.Or(rival.Definition.Created.Compare(s.Definition.Created), slices.Compare(rival.Volume[:], s.Volume[:]))
-		if !rival.Pending && order < 0 {
+		age := cmp.Or(rival.Definition.Created.Compare(s.Definition.Created), slices.Compare(rival.Volume[:], s.Volume[:]))
+		if !rival.Pending && age < 0 {
 			return fmt.Sprintf("an older share has %s too, because a command was forced without a majority; remove one of the two shares", rival.What)
 		}
 	}

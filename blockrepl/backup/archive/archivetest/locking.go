@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 )
 
 // LockingStore is a Store with versions and object lock. It implements objstore.Versioned and objstore.Lockable.
@@ -140,9 +141,7 @@ func (s LockingStore) Retain(ctx context.Context, name string, want objstore.Obj
 		if !has.Until.After(time.Now()) { // a lock keeps its mode for as long as it lasts
 			has.Mode = want.Mode
 		}
-		if want.Until.After(has.Until) {
-			has.Until = want.Until
-		}
+		has.Until = order.Later(want.Until, has.Until)
 		s.retained[o.id] = has
 		mode = has.Mode
 		return nil
