@@ -6,7 +6,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // withinScope returns an archived volume without its past in other projects. visible has the backups that the sender may see.
@@ -15,9 +14,9 @@ func withinScope(scope directory.Scope, metadata *directory.Metadata, v client.A
 		return v
 	}
 	isForeign := func(uuid string) bool {
-		return visible.Entry(parseUUID(uuid)) == nil && !scope.HasVolume("", parseUUID(uuid))
+		return visible.Entry(directory.ParseUUID(uuid)) == nil && !scope.HasVolume("", directory.ParseUUID(uuid))
 	}
-	project, _ := metadata.ProjectOfBackup(parseUUID(v.UUID), v.ProjectID) // the description may lag behind a move
+	project, _ := metadata.ProjectOfBackup(directory.ParseUUID(v.UUID), v.ProjectID) // the description may lag behind a move
 	v.Project = project.Name
 	v.ProjectID = project.ID
 	if v.Continues != nil && isForeign(v.Continues.UUID) {
@@ -30,7 +29,7 @@ func withinScope(scope directory.Scope, metadata *directory.Metadata, v client.A
 		}
 	}
 	// The archive may not have heard of the rename that has brought the volume into the project.
-	if now, listed := metadata.Volume(parseUUID(v.UUID)); listed && now.Name != v.Volume && !scope.HasName(v.Volume) {
+	if now, listed := metadata.Volume(directory.ParseUUID(v.UUID)); listed && now.Name != v.Volume && !scope.HasName(v.Volume) {
 		v.Terms = slices.DeleteFunc(v.Terms, func(t client.ArchiveTerm) bool { return t.Name == v.Volume })
 		v.Volume = now.Name
 	}
@@ -39,12 +38,4 @@ func withinScope(scope directory.Scope, metadata *directory.Metadata, v client.A
 		v.Share.Volume = v.Volume
 	}
 	return v
-}
-
-// parseUUID returns zero for a text that is no uuid.
-func parseUUID(text string) (id record.VolumeID) {
-	if id.UnmarshalText([]byte(text)) != nil {
-		return record.VolumeID{}
-	}
-	return id
 }

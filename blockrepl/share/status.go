@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/share/sharemeta"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -20,8 +21,7 @@ func (s *service) addSharesToList(list *client.VolumeList, _ bool) {
 	t := s.host.Server.Directory().Metadata()
 	for i := range list.Volumes {
 		v := &list.Volumes[i]
-		var id record.VolumeID
-		_ = id.UnmarshalText([]byte(v.UUID)) // a volume without a uuid has no share
+		id := directory.ParseUUID(v.UUID) // a volume without a uuid has no share
 		if share := sharemeta.EntryIn(t, id).Definition; share != nil {
 			v.Share = share.Kind
 		}

@@ -96,7 +96,7 @@ func (r *recorder) End(end operation.Ending) {
 	}
 	// A team must not be able to tell a foreign volume from one that does not exist, so it sees the attempts on neither.
 	isUnknown := func(v client.AuditVolume) bool {
-		_, listed := r.host.Server.Directory().Metadata().Volume(parseUUID(v.UUID))
+		_, listed := r.host.Server.Directory().Metadata().Volume(directory.ParseUUID(v.UUID))
 		return !listed
 	}
 	e.Hidden = end.Hidden || (end.Forbidden || e.Code == client.CodeNotFound) && slices.ContainsFunc(e.Volumes, isUnknown)
@@ -171,12 +171,4 @@ func (s *service) addNewIDs(e *audit.Entry, q *operation.Attempt) {
 	if project, ok := s.host.Server.Directory().Metadata().Project(e.Project); ok && e.ProjectID == "" {
 		e.ProjectID = project.ID
 	}
-}
-
-// parseUUID returns zero for a text that is no uuid.
-func parseUUID(text string) (id record.VolumeID) {
-	if id.UnmarshalText([]byte(text)) != nil {
-		return record.VolumeID{}
-	}
-	return id
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/team/retained"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // projectFinder finds the projects of the volumes in one report, and remembers which it has found.
@@ -30,8 +29,7 @@ func (s *service) newProjectFinder() *projectFinder {
 // of returns the name of a volume's project, or "". It goes by the volume's name only if the directory does not list
 // the uuid, as for a volume that awaits its creation.
 func (f *projectFinder) of(name, uuid string) string {
-	var id record.VolumeID
-	_ = id.UnmarshalText([]byte(uuid)) // a volume without a uuid is not listed
+	id := directory.ParseUUID(uuid) // a volume without a uuid is not listed
 	p, _ := f.metadata.ProjectOfVolume(id)
 	if _, listed := f.metadata.Volume(id); !listed {
 		p, _ = f.metadata.ProjectOfName(name)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
@@ -46,8 +47,8 @@ func (s *service) readAudit(ctx context.Context, in *operation.Input) (client.Au
 		reader.Projects = append(reader.Projects, t.OtherIDs(id)...)
 	}
 	reader.HasLost = func(uuid string) bool {
-		_, listed := t.Volume(parseUUID(uuid))
-		project, _ := t.ProjectOfVolume(parseUUID(uuid))
+		_, listed := t.Volume(directory.ParseUUID(uuid))
+		project, _ := t.ProjectOfVolume(directory.ParseUUID(uuid))
 		return listed && !slices.Contains(reader.Projects, project.ID)
 	}
 	page, err := s.host.Server.Audit().Read(ctx, q, reader)

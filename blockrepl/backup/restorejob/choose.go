@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -88,8 +89,7 @@ func (ch *choice) withoutEmptyNamesakes() *terms.History {
 
 // chooseOne returns the row of a request for one volume.
 func (ch *choice) chooseOne() ([]volumeRow, string, error) {
-	var id record.VolumeID
-	_ = id.UnmarshalText([]byte(ch.request.SourceUUID)) // checkRequest has validated the uuid
+	id := directory.ParseUUID(ch.request.SourceUUID) // checkRequest has validated the uuid
 	e := ch.catalog.Entry(id)
 	if e == nil {
 		return nil, "", &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("the archive has no volume %s", id), Next: "see " + ch.listCommand()}

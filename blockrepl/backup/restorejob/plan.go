@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -244,8 +245,7 @@ func (p *plan) prepare(ctx context.Context, at *attempt, confirm bool) {
 // checkSnapshotName refuses a snapshot that a restore by the volume's name would refuse (rule F4). The attempts ask by
 // id, which counts as a person's choice between two snapshots of one name, but here the job has chosen the id.
 func (p *plan) checkSnapshotName(ctx context.Context, at *attempt) error {
-	var id record.VolumeID
-	_ = id.UnmarshalText([]byte(at.Source)) // choose has formatted it
+	id := directory.ParseUUID(at.Source) // choose has formatted it
 	unchosen := &client.ResolveBackupRequest{ArchivePlace: p.request.ArchivePlace, At: p.request.At}
 	if err := restorer.CheckSnapshotName(ctx, p.server, unchosen, id); err != nil {
 		return operation.FailureOf(err)

@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/settingsync"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: start.go, between the planning of a job and its start. Does: restores the projects, the revocations and the
@@ -36,8 +36,7 @@ func (s *Service) adoptSettings(ctx context.Context, o *spec, p *plan) *client.A
 		}
 	}
 	for uuid, has := range p.contents {
-		var id record.VolumeID
-		_ = id.UnmarshalText([]byte(uuid)) // the directory lists no volume with the zero id
+		id := directory.ParseUUID(uuid) // the directory lists no volume with the zero id
 		a.Movable[id] = has.Unused || p.entry(has.SourceUUID) != nil
 	}
 	return a.Run(ctx, s.server).Report()

@@ -303,3 +303,11 @@ func (v *Volume) check() error {
 	}
 	return nil
 }
+
+// ParseUUID returns the zero id, which no volume has, for a text that is no uuid.
+func ParseUUID(text string) (id record.VolumeID) {
+	if id.UnmarshalText([]byte(text)) != nil {
+		return record.VolumeID{}
+	}
+	return id
+}

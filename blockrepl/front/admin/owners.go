@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
-	"github.com/blockrepl/blockrepl/blockrepl/report/status"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -87,7 +86,7 @@ func (d *API) findTemplate(ctx context.Context, n operation.Named, snapshot stri
 	}
 	t := dir.Metadata()
 	for _, m := range t.TemplatesIn(d.server.Scope(ctx)) {
-		if v, _ := t.Volume(m.Volume); v.Name == n.Name && m.Snapshot == snapshot && (n.UUID == "" || status.ParseUUID(n.UUID) == v.ID) {
+		if v, _ := t.Volume(m.Volume); v.Name == n.Name && m.Snapshot == snapshot && (n.UUID == "" || directory.ParseUUID(n.UUID) == v.ID) {
 			return v.ID, true
 		}
 	}
@@ -110,8 +109,8 @@ func (d *API) projectOfNewName(ctx context.Context, q *Request, name string) (di
 	// The scratch volume of a drill belongs to no project, but the dry run of a drill plans that volume. So does a
 	// restore that is resumed; see trialName in package restorejob.
 	trial := q.DryRun || !q.Route.Changes
-	if uuid, isDrill := strings.CutPrefix(name, client.DrillName("")); trial && isDrill && !status.ParseUUID(uuid).IsZero() {
-		return t.ProjectOf("", status.ParseUUID(uuid)), nil
+	if uuid, isDrill := strings.CutPrefix(name, client.DrillName("")); trial && isDrill && !directory.ParseUUID(uuid).IsZero() {
+		return t.ProjectOf("", directory.ParseUUID(uuid)), nil
 	}
 	project, _ := t.ProjectOfName(name)
 	if !scope.HasProject(project.Name) || !q.Identity.Has(q.Route.Action) {
@@ -194,7 +193,7 @@ func (d *API) findRemoved(ctx context.Context, n operation.Named) (name string, 
 	t := d.server.Directory().Metadata()
 	for _, v := range t.Removals(plain) {
 		name = fmt.Sprintf("%s~%.8s", plain, v.ID)
-		meant := (n.Name == plain || n.Name == name) && (n.UUID == "" || status.ParseUUID(n.UUID) == v.ID)
+		meant := (n.Name == plain || n.Name == name) && (n.UUID == "" || directory.ParseUUID(n.UUID) == v.ID)
 		if meant && v.State == directory.Removed && d.server.Scope(ctx).HasVolume("", v.ID) {
 			return name, t.ProjectOf("", v.ID), nil
 		}

@@ -32,7 +32,7 @@ func (d *API) viewOf(ctx context.Context) view {
 	return view{scope, d.server.Directory().Metadata()}
 }
 
-func (w view) has(name, uuid string) bool { return w.HasVolume(name, status.ParseUUID(uuid)) }
+func (w view) has(name, uuid string) bool { return w.HasVolume(name, directory.ParseUUID(uuid)) }
 
 // where returns the elements of list that keep selects. The result is nil only if list is nil.
 func where[T any](list []T, keep func(T) bool) []T {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/report/status"
 )
 
 // Comes from: the routes of events and jobs. Does: selects those about the sender's volumes, like view.go. The events and
@@ -37,7 +36,7 @@ func (w view) hasEvent(e client.StateChange) bool {
 		return false
 	}
 	uuid, _, _ := strings.Cut(e.Fact, " ")
-	if v, listed := w.metadata.Volume(status.ParseUUID(uuid)); listed {
+	if v, listed := w.metadata.Volume(directory.ParseUUID(uuid)); listed {
 		return w.HasVolume(v.Name, v.ID) && (e.Volume == v.Name || w.HasName(e.Volume))
 	}
 	// The name may have been another project's at the time.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -33,7 +34,7 @@ func (d *Reporter) removedEntries(s *selection) (list []datadir.Entry) {
 		return slices.DeleteFunc(volumes.Removed(), func(e datadir.Entry) bool { return !s.has(e.Aside(e.Name), e.UUID.String()) })
 	}
 	for _, key := range s.Keys {
-		if e, _ := volumes.Entry(ParseUUID(key)); lifecycle.IsRestorable(&e) && key == e.UUID.String() {
+		if e, _ := volumes.Entry(directory.ParseUUID(key)); lifecycle.IsRestorable(&e) && key == e.UUID.String() {
 			list = append(list, e)
 		}
 	}

@@ -59,7 +59,7 @@ func (s *selection) has(name, uuid string) bool { return s.onPage(uuid) && s.mat
 func (s *selection) hasLine(t *directory.Metadata, l *client.VolumeLine) bool {
 	uuid := l.UUID
 	if l.Master == "" {
-		_, listed := t.Volume(ParseUUID(uuid))
+		_, listed := t.Volume(directory.ParseUUID(uuid))
 		if holders := t.Holders(l.Name); !listed && len(holders) > 0 {
 			uuid = holders[0].ID.String()
 		}
@@ -67,18 +67,10 @@ func (s *selection) hasLine(t *directory.Metadata, l *client.VolumeLine) bool {
 	return s.onPage(uuid) && s.matches(l.Name, uuid, l.Label)
 }
 
-// ParseUUID returns zero for a text that is no uuid.
-func ParseUUID(text string) (id record.VolumeID) {
-	if id.UnmarshalText([]byte(text)) != nil {
-		return record.VolumeID{}
-	}
-	return id
-}
-
 // EntriesOf returns the directory's volumes whose name or uuid is key.
 func EntriesOf(t *directory.Metadata, key string) []directory.Volume {
 	list := t.Holders(key)
-	if v, listed := t.Volume(ParseUUID(key)); listed {
+	if v, listed := t.Volume(directory.ParseUUID(key)); listed {
 		list = append(list, v)
 	}
 	return list
@@ -88,7 +80,7 @@ func EntriesOf(t *directory.Metadata, key string) []directory.Volume {
 func (s *selection) living(t *directory.Metadata) (list []directory.Volume) {
 	if s.Only {
 		for _, key := range s.Keys { // Looking up the uuids is enough, because selectNamed has added the uuid of every named volume to the keys.
-			if v, _ := t.Volume(ParseUUID(key)); v.State == directory.Living && key == v.ID.String() {
+			if v, _ := t.Volume(directory.ParseUUID(key)); v.State == directory.Living && key == v.ID.String() {
 				list = append(list, v)
 			}
 		}
@@ -223,7 +215,7 @@ func (d *Reporter) selected(s *selection) (list []*volume.Volume) {
 	}
 	for _, key := range s.Keys {
 		add(d.server.Volume(key))
-		if id := ParseUUID(key); !id.IsZero() {
+		if id := directory.ParseUUID(key); !id.IsZero() {
 			add(d.server.VolumeByID(id))
 		}
 	}

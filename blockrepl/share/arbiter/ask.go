@@ -75,7 +75,7 @@ func (s *Service) Check(ctx context.Context, proposed client.Share, secret clien
 }
 
 func (s *Service) proposalOf(share client.Share, secret client.ShareSecret) election.Definition {
-	listed, _ := s.dir.Metadata().Volume(parseID(share.VolumeID))
+	listed, _ := s.dir.Metadata().Volume(directory.ParseUUID(share.VolumeID))
 	return election.Definition{Share: share, Secret: secret, SizeBytes: listed.Size}
 }
 

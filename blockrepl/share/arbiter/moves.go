@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -55,7 +56,7 @@ type moveReply struct {
 func (s *Service) Status(ctx context.Context, list []client.Share) []client.ShareStatus {
 	ids := map[record.ServerID][]record.VolumeID{}
 	for _, wanted := range list {
-		id := parseID(wanted.VolumeID)
+		id := directory.ParseUUID(wanted.VolumeID)
 		master := s.masterOf(id)
 		ids[master] = append(ids[master], id)
 	}

@@ -140,11 +140,3 @@ func (s *Service) masterOf(id record.VolumeID) record.ServerID {
 	}
 	return epoch.Server
 }
-
-// parseID returns the zero id, which no volume has, for a text that is no id.
-func parseID(text string) (id record.VolumeID) {
-	if id.UnmarshalText([]byte(text)) != nil {
-		return record.VolumeID{}
-	}
-	return id
-}

@@ -31,7 +31,7 @@ var stateRoute = relay.Route[election.StateRequest, election.StateReply]{Path: "
 
 // State loads or stores the state of a share for its holder. The gateway repeats the request after an error.
 func (s *Service) State(ctx context.Context, q election.StateRequest) (election.StateReply, error) {
-	id := parseID(q.VolumeID)
+	id := directory.ParseUUID(q.VolumeID)
 	if id.IsZero() || len(q.Data) > election.StateBytesMax {
 		return election.StateReply{}, fmt.Errorf("%w: want the id of a volume, and at most %d bytes", relay.ErrBadRequest, election.StateBytesMax)
 	}
@@ -43,7 +43,7 @@ func (s *Service) State(ctx context.Context, q election.StateRequest) (election.
 
 func (s *Service) serveState(ctx context.Context, q election.StateRequest) (reply election.StateReply, err error) {
 	reply.Number = q.Number
-	id := parseID(q.VolumeID)
+	id := directory.ParseUUID(q.VolumeID)
 	unlock, err := s.stateLocks.Lock(ctx, id)
 	if err != nil {
 		return reply, err

@@ -93,8 +93,7 @@ func (s *Service) Known(ctx context.Context, wanted func(name string, id record.
 	}))
 	slices.SortStableFunc(list, func(a, b client.ShareStatus) int { return client.ByNumber(a.Volume, b.Volume) })
 	for _, share := range sharemeta.AllDormant(t) {
-		var id record.VolumeID
-		_ = id.UnmarshalText([]byte(share.VolumeID)) // the directory has just formatted it
+		id := directory.ParseUUID(share.VolumeID) // the directory has just formatted it
 		if wanted(share.Volume, id) {
 			dormant = append(dormant, share)
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the volume in a query. Does: finds out from the directory which entries are about that volume, under any of
@@ -37,8 +36,7 @@ func subjectOf(t *directory.Metadata, asked string, reader Scope) subject {
 	}
 	visible := func(p directory.Project, _ bool) bool { return !reader.Limited || reader.has(p.ID) }
 	var volumes []directory.Volume
-	var id record.VolumeID
-	_ = id.UnmarshalText([]byte(asked)) // no volume has the id that a name yields
+	id := directory.ParseUUID(asked) // no volume has the id that a name yields
 	if v, listed := t.Volume(id); listed {
 		volumes = append(volumes, v)
 	} else if visible(t.ProjectOfName(asked)) {
