@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -141,9 +142,8 @@ func (s *service) readArchiveEnd(ctx context.Context, q archiveEndRequest) (arch
 		return archiveEnd{}, err
 	}
 	outside, err := uploader.Of(v).EndsOutside(ctx, time.Now().Add(-max(q.Waited, 0)))
-	_, forked := errors.AsType[*archive.Fork](err)
 	switch {
-	case forked, errors.Is(err, uploader.ErrUnrestorable):
+	case fault.Is[*archive.Fork](err), errors.Is(err, uploader.ErrUnrestorable):
 		return archiveEnd{Loss: err.Error()}, nil
 	case errors.Is(err, uploader.ErrAuditing):
 		return archiveEnd{Auditing: true}, nil

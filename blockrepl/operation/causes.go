@@ -22,10 +22,10 @@ var causes = []struct {
 	matches func(error) bool
 	cause   client.Cause
 }{
-	{isType[*overcommit.Error], client.CauseNoSpace},
-	{isType[*directory.QuotaError], client.CauseOverQuota},
-	{isType[*directory.NoMajorityError], client.CauseUnavailable},
-	{isType[*relay.UnreachableError], client.CauseUnavailable},
+	{fault.Is[*overcommit.Error], client.CauseNoSpace},
+	{fault.Is[*directory.QuotaError], client.CauseOverQuota},
+	{fault.Is[*directory.NoMajorityError], client.CauseUnavailable},
+	{fault.Is[*relay.UnreachableError], client.CauseUnavailable},
 	{is(lifecycle.ErrUnconfirmed), client.CauseUnavailable},
 	{is(lifecycle.ErrUnreachable), client.CauseUnavailable},
 	{is(lifecycle.ErrStopped), client.CauseUnavailable},
@@ -33,7 +33,7 @@ var causes = []struct {
 	{is(replica.ErrFailed), client.CauseUnavailable},
 	{is(pointintime.ErrStale), client.CauseUnavailable},
 	{is(pointintime.ErrDamaged), client.CauseDamaged},
-	{isType[*lifecycle.ConflictError], client.CauseAmbiguous},
+	{fault.Is[*lifecycle.ConflictError], client.CauseAmbiguous},
 	{is(terms.ErrSeveral), client.CauseAmbiguous},
 	{is(server.ErrExists), client.CauseExists},
 	{is(server.ErrBadRequest), client.CauseInvalid},

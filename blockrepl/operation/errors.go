@@ -56,11 +56,6 @@ func ends(outcome client.Outcome) func(error) bool {
 	return func(err error) bool { return client.OutcomeOf(err) == outcome }
 }
 
-func isType[E error](err error) bool {
-	_, ok := errors.AsType[E](err)
-	return ok
-}
-
 // isStored reports whether a change of the directory missed its majority, but may still spread from the servers
 // that have it.
 func isStored(err error) bool {
@@ -110,8 +105,8 @@ func Classify(err error) (status int, e client.CommandError) {
 	}
 	e.Cause = causeOf(err)
 	theirs, relayed := errors.AsType[*client.CommandError](err)
-	e.Overcommitted = isType[*overcommit.Error](err) || relayed && theirs.Overcommitted
-	e.OverQuota = isType[*directory.QuotaError](err) || kind.Cause == client.CauseOverQuota || relayed && theirs.OverQuota
+	e.Overcommitted = fault.Is[*overcommit.Error](err) || relayed && theirs.Overcommitted
+	e.OverQuota = fault.Is[*directory.QuotaError](err) || kind.Cause == client.CauseOverQuota || relayed && theirs.OverQuota
 	e.Loss = cmp.Or(kind.Loss, client.LossOf(err))
 	if e.Loss != "" {
 		e.Needs = "--accept-loss"
@@ -131,7 +126,7 @@ func Classify(err error) (status int, e client.CommandError) {
 	if relayed && theirs.Code != "" {
 		e.Code = theirs.Code
 	}
-	if !relayed && !isType[*relay.UnsupportedError](err) {
+	if !relayed && !fault.Is[*relay.UnsupportedError](err) {
 		e.Cause = cmp.Or(e.Cause, client.CauseUnclassified)
 	}
 	for _, row := range errorCodes {

@@ -291,8 +291,7 @@ func (s *Service) claimStart(ctx context.Context) (release func(), err error) {
 	binary.LittleEndian.PutUint64(token[:], rand.Uint64())
 	for began := time.Now(); ; {
 		release, err = s.server.Directory().Claim(ctx, false, directory.RestoreStart(token))
-		_, taken := errors.AsType[*directory.TakenError](err)
-		if !taken || time.Since(began) > directory.ClaimKept || !clock.Sleep(ctx, rand.N(2*claimPause)) {
+		if !fault.Is[*directory.TakenError](err) || time.Since(began) > directory.ClaimKept || !clock.Sleep(ctx, rand.N(2*claimPause)) {
 			return release, err
 		}
 	}

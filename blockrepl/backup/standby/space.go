@@ -2,10 +2,10 @@ package standby
 
 import (
 	"context"
-	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -103,13 +103,7 @@ func (x *session) checkRoomForRecords(ctx context.Context, recs []*record.Record
 }
 
 // lacksRoom reports whether err comes from a failed check for free space.
-func lacksRoom(err error) bool {
-	_, refused := errors.AsType[*overcommit.Error](err)
-	return refused
-}
+func lacksRoom(err error) bool { return fault.Is[*overcommit.Error](err) }
 
 // lacksQuota reports whether err comes from a project's quota that has no room for the source's new size.
-func lacksQuota(err error) bool {
-	_, refused := errors.AsType[*directory.QuotaError](err)
-	return refused
-}
+func lacksQuota(err error) bool { return fault.Is[*directory.QuotaError](err) }

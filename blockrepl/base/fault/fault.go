@@ -68,3 +68,9 @@ type kindError struct {
 
 func (e *kindError) Unwrap() error   { return e.error }
 func (e *kindError) FaultKind() Kind { return e.kind }
+
+// Is reports whether err is an error of the type E, or wraps one.
+func Is[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
@@ -115,7 +116,7 @@ func (l *Volumes) commitName(ctx context.Context, d directory.Volume, force bool
 		err = l.confirmCopies(ctx, d, force || resumed)
 	}
 	d.Pending = false
-	if _, taken := errors.AsType[*directory.TakenError](err); taken || isOverQuota(err) || errors.Is(err, errCopiesDeleted) {
+	if fault.Is[*directory.TakenError](err) || fault.Is[*directory.QuotaError](err) || errors.Is(err, errCopiesDeleted) {
 		if now, _ := l.listing(d.ID); now.Naming.Compare(d.Naming) == 0 {
 			return nil // a member has already finished this command; the other volume then took the name by force
 		}
@@ -139,11 +140,6 @@ func (l *Volumes) confirmQuota(ctx context.Context, d directory.Volume, force bo
 		few.Stored = true
 	}
 	return err
-}
-
-func isOverQuota(err error) bool {
-	_, over := errors.AsType[*directory.QuotaError](err)
-	return over
 }
 
 // takeName claims the name in d, has a majority store d, and makes the members apply it. change names the command, such

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -40,7 +41,7 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 		switch err = l.commitName(ctx, d, noMajority); {
 		case err == nil:
 			l.Directory.Tell(ctx, initialMembers(&e), d.Entry()) // so that the volume opens even if this server and the cluster's majority die now
-		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse) && !isOverQuota(err): // commitName has not reverted the creation
+		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse) && !fault.Is[*directory.QuotaError](err): // commitName has not reverted the creation
 			err = unfinished("creation", err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -57,9 +58,8 @@ func (e *ConflictError) Next() string {
 func (l *Volumes) Identify(ctx context.Context, name string) (record.VolumeID, error) {
 	byMaster, fresh := l.confirm(ctx, name)
 	id, err := l.Guess(name)
-	_, conflict := errors.AsType[*ConflictError](err)
 	switch {
-	case conflict || err == nil && !id.IsZero() && id == byMaster:
+	case fault.Is[*ConflictError](err) || err == nil && !id.IsZero() && id == byMaster:
 		return id, err
 	case !fresh:
 		return record.VolumeID{}, l.errUnconfirmed(name)

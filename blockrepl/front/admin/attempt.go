@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
@@ -88,7 +89,7 @@ func endingOf(q *Request) operation.Ending {
 		outcome = client.OutcomeUnknown
 	}
 	return operation.Ending{
-		Outcome: outcome, Failure: q.Outcome.Failure, Denied: q.Outcome.Denied, Hidden: isType[hiddenError](q.Outcome.Denied),
+		Outcome: outcome, Failure: q.Outcome.Failure, Denied: q.Outcome.Denied, Hidden: fault.Is[hiddenError](q.Outcome.Denied),
 		Forbidden: q.Outcome.Denied != nil || q.Outcome.Status == http.StatusForbidden && !q.isAdapter(), // an adapter's call has its own entry
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -318,9 +317,4 @@ func (w *outcomeWriter) note(o *Outcome) {
 	if err := json.Unmarshal(w.failure, o.Failure); err != nil || o.Failure.Text == "" {
 		o.Failure = &client.CommandError{Text: http.StatusText(o.Status), Code: client.CodeRefused}
 	}
-}
-
-func isType[E error](err error) bool {
-	_, ok := errors.AsType[E](err)
-	return ok
 }

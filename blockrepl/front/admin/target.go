@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
@@ -46,7 +47,7 @@ func (d *API) identify(ctx context.Context, q *Request) error {
 	uncreated := err == nil && id.IsZero()
 	id, err = volumes.Identify(ctx, t.Name)
 	switch unconfirmed := errors.Is(err, lifecycle.ErrUnconfirmed); {
-	case isType[*lifecycle.ConflictError](err) || unconfirmed && !uncreated && how == operation.ConfirmedLookup:
+	case fault.Is[*lifecycle.ConflictError](err) || unconfirmed && !uncreated && how == operation.ConfirmedLookup:
 		return err
 	case err == nil && !id.IsZero():
 		t.ID, t.Named = id, true

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -217,12 +218,11 @@ func (b *awaitedBackup) ask(ctx context.Context, a *client.Client, now time.Time
 // poll updates b with one answer. If since is not nil, the answer rests on an audit that began after it.
 func (b *awaitedBackup) poll(ctx context.Context, a *client.Client, since *time.Time) {
 	current, err := a.ByID(b.uuid).PollBackup(ctx, b.name, b.verdict, since)
-	_, silent := errors.AsType[*client.NoAnswerError](err)
 	switch {
 	case err == nil:
 		b.note(&current)
 	case ctx.Err() != nil:
-	case silent || codeOf(err) == client.CodeBadRequest:
+	case fault.Is[*client.NoAnswerError](err) || codeOf(err) == client.CodeBadRequest:
 		b.over = true
 		b.err = err
 	case codeOf(err) == client.CodeNotFound:

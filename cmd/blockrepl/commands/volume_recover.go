@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -100,8 +101,7 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 		}
 		var r client.RecoverReport
 		var failure error = &client.CommandError{Code: client.CodeRefused, Text: fmt.Sprintf("%s is %s, and a server still has it, so --all leaves it alone", v.Name, v.State), Next: "blockrepl status " + v.Name}
-		_, silent := errors.AsType[*client.NoAnswerError](last)
-		if silent {
+		if fault.Is[*client.NoAnswerError](last) {
 			failure = errors.New("the recovery was not tried, since the server does not answer")
 		} else if v.State == client.StateUnreachable {
 			q.Volume = v.Name

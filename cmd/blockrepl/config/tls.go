@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -62,7 +63,7 @@ func findPeerIdentity(s *checker, p *problems) {
 	}
 	switch {
 	case expired(err):
-	case otherCA(err) && s.usesImage != nil: // an unknown CA is normal during a CA rotation, so allow a reload; startup logs it
+	case fault.Is[x509.UnknownAuthorityError](err) && s.usesImage != nil: // an unknown CA is normal during a CA rotation, so allow a reload; startup logs it
 	case err != nil:
 		p.addf("peer_tls: cert %s: %w; %s", c.CertFile, err, advice)
 	case id != s.ID:
@@ -70,11 +71,6 @@ func findPeerIdentity(s *checker, p *problems) {
 	case leaf.VerifyHostname(s.ID) != nil:
 		p.addf("peer_tls: cert %s lacks the name DNS:%s; %s", c.CertFile, s.ID, advice)
 	}
-}
-
-func otherCA(err error) bool {
-	_, is := errors.AsType[x509.UnknownAuthorityError](err)
-	return is
 }
 
 // expired reports whether err was caused by a certificate that has expired or is not yet valid.

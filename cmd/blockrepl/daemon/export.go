@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
@@ -312,9 +313,8 @@ func (e *exports) identify(ctx context.Context, want *client.ExportName, stale b
 	_ = id.UnmarshalText([]byte(want.ID)) // id stays zero if the export name has no id
 	for {
 		found, err := e.server.Lifecycle().Resolve(ctx, want.Volume, id, stale)
-		_, conflict := errors.AsType[*lifecycle.ConflictError](err)
 		switch {
-		case conflict:
+		case fault.Is[*lifecycle.ConflictError](err):
 			return found, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
 		case errors.Is(err, lifecycle.ErrUnconfirmed):
 			return found, fmt.Errorf("%w: %w", nbd.ErrHang, err)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/browse"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -300,9 +301,7 @@ func (m *backend) info(v *volume.Volume, size int64, readOnly, stale bool) nbd.I
 func clientError(err error) error {
 	// Hang up instead of failing the request if a peer is lost, because a snapshot's blocks may be read from a peer and
 	// its loss is not the client's fault.
-	_, unreachable := errors.AsType[*relay.UnreachableError](err)
-	_, silent := errors.AsType[*relay.NoReplyError](err)
-	if unreachable || silent || errors.Is(err, volume.ErrAborted) || errors.Is(err, volume.ErrStopped) {
+	if fault.Is[*relay.UnreachableError](err) || fault.Is[*relay.NoReplyError](err) || errors.Is(err, volume.ErrAborted) || errors.Is(err, volume.ErrStopped) {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
 	if _, barred := errors.AsType[*volume.BarredError](err); barred {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -60,10 +61,9 @@ func PreviewReload(ctx context.Context, c *config.Config) []string {
 	if err == nil {
 		st, err = server.Status(ctx)
 	}
-	_, unreachable := errors.AsType[*client.NoAnswerError](err)
 	switch {
 	case err == nil:
-	case unreachable:
+	case fault.Is[*client.NoAnswerError](err):
 		return []string{fmt.Sprintf("no server answers at %s, so nobody can tell what a reload would not change; if `admin` is new in the file, the reload opens it", c.Admin)}
 	default:
 		return []string{"the running server has another version; its log will say what the reload did not change"}

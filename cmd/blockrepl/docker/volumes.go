@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
@@ -28,10 +29,7 @@ type awayError struct{ error }
 
 func (e awayError) Unwrap() error { return e.error }
 
-func isAway(err error) bool {
-	_, away := errors.AsType[awayError](err)
-	return away
-}
+func isAway(err error) bool { return fault.Is[awayError](err) }
 
 // serverAway describes a failure to reach this host's server.
 func serverAway(err error) error {
