@@ -23,13 +23,12 @@ var (
 	ifVersion          = operation.Parameter{Name: "version", Type: operation.Number, Summary: "Refuse unless the setting still has this version."}
 )
 
-// settingRoutes returns the changes of the archive setting. A body counts as secret, because a refused request may have
-// a secret in the place of a path.
+// settingRoutes returns the changes of the archive setting.
 func (s *service) settingRoutes() []operation.Route {
 	change := func(method, summary string, h operation.Handler, more ...operation.Parameter) operation.Route {
 		return operation.Route{
 			Name:    "archive setting",
-			Pattern: method + " " + client.ArchiveSettingPath, Action: access.ManageArchive, Changes: true, Secret: h.Request != nil,
+			Pattern: method + " " + client.ArchiveSettingPath, Action: access.ManageArchive, Changes: true,
 			Summary: summary,
 			Query:   append(more, operation.DryRun, operation.NoMajority, operation.AcceptLoss, acceptConsequences),
 			Handler: h,

@@ -76,8 +76,7 @@ type Host struct {
 
 // Front is what features need from the API that serves them.
 type Front interface {
-	// Status returns the status of all local volumes, and Volume that of one.
-	Status(ctx context.Context) client.Status
+	// Volume returns the status of a local volume.
 	Volume(ctx context.Context, name string) (client.VolumeStatus, bool)
 	// PollStatus returns the status of the cluster, with the full status of the volume detail.
 	PollStatus(ctx context.Context, detail string) client.ClusterStatus

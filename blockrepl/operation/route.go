@@ -27,7 +27,6 @@ type Route struct {
 	Handler
 
 	Changes    bool // a request may change something, unless it is a dry run
-	Secret     bool // the request's body holds keys or tokens
 	Internal   bool // the route is meant for blockrepl's own commands, servers or page, and not for programs
 	Monitoring bool // the metrics address serves the route too
 	AtDoor     bool // a limited door (proxy) serves the route, because it concerns only that door

@@ -21,7 +21,7 @@ const gatewayBodyMax = 8 << 20
 // commands, so the audit trail has only their refusals.
 func (s *service) gatewayRoutes() []operation.Route {
 	return []operation.Route{{
-		Pattern: "POST " + election.ReportPath, Action: access.ManageShares, Internal: true, Secret: true, Frequent: true, Direct: true,
+		Pattern: "POST " + election.ReportPath, Action: access.ManageShares, Internal: true, Frequent: true, Direct: true,
 		Summary: "Take a gateway's report, and answer with the shares and the orders of their masters.",
 		Handler: forGateway(s, (*arbiter.Service).Report),
 	}, {
@@ -29,7 +29,7 @@ func (s *service) gatewayRoutes() []operation.Route {
 		Summary: "Wait until a gateway should report at once.",
 		Handler: forGateway(s, (*arbiter.Service).Wait),
 	}, {
-		Pattern: "POST " + election.StatePath, Action: access.ManageShares, Internal: true, Secret: true, Frequent: true, Direct: true,
+		Pattern: "POST " + election.StatePath, Action: access.ManageShares, Internal: true, Frequent: true, Direct: true,
 		Summary: "Load or store what a share's gateway leaves to the next one.",
 		Handler: forGateway(s, (*arbiter.Service).State),
 	}}

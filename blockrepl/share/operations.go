@@ -42,7 +42,7 @@ func (s *service) shareRoutes() []operation.Route {
 		}),
 	}, {
 		Name: "share create", Events: []client.EventKind{client.EventShareCreated},
-		Pattern: "PUT " + sharePath, Action: access.Share, Changes: true, Secret: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
+		Pattern: "PUT " + sharePath, Action: access.Share, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary:   "Export a volume by NFS, iSCSI or NVMe/TCP. A share with an address needs the right manage-shares.",
 		Query:     []operation.Parameter{operation.DryRun, operation.NoMajority, clientsStopped, noWait, existsOK},
 		Overrides: []operation.Parameter{operation.NoMajority, clientsStopped},
@@ -52,7 +52,7 @@ func (s *service) shareRoutes() []operation.Route {
 		}),
 	}, {
 		Name: "share set", Events: []client.EventKind{client.EventShareChanged},
-		Pattern: "PATCH " + sharePath, Action: access.Share, Changes: true, Secret: true,
+		Pattern: "PATCH " + sharePath, Action: access.Share, Changes: true,
 		Summary:   "Change who may use a share. A share with an address needs the right manage-shares.",
 		Query:     []operation.Parameter{operation.DryRun, operation.NoMajority},
 		Overrides: []operation.Parameter{operation.NoMajority},

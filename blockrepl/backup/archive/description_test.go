@@ -27,7 +27,7 @@ func TestDescriptionOfVersion1IsRead(t *testing.T) {
 	const file = "testdata/described1.txt"
 	ctx, want := t.Context(), modeltest.Described()
 	a := &archive.Archive{Store: storetest.LoadFixture(t, file), Key: bytes.Repeat([]byte{1}, archive.KeyBytes), Volume: modeltest.VolumeID}
-	if e, err := inventory.Find(ctx, a.Store, a.Key, "vol0", record.VolumeID{}); err != nil || !reflect.DeepEqual(e.Description, want) {
+	if e, err := inventory.Find(ctx, a.Store, a.Key, "vol0"); err != nil || !reflect.DeepEqual(e.Description, want) {
 		t.Errorf("got %+v, %v; want %+v", e, err, want)
 	}
 	if got, err := inventory.Seen(ctx, a); err != nil || !got.Equal(modeltest.Noon) {
@@ -56,7 +56,7 @@ func TestProjectOfADescriptionIsRead(t *testing.T) {
 		modeltest.Describe(t, a, want)
 		saveFixture(t, file, a.Store.(*storetest.MemoryStore))
 	}
-	if e, err := inventory.Find(t.Context(), storetest.LoadFixture(t, file), nil, "vol0", record.VolumeID{}); err != nil || !reflect.DeepEqual(e.Description, want) {
+	if e, err := inventory.Find(t.Context(), storetest.LoadFixture(t, file), nil, "vol0"); err != nil || !reflect.DeepEqual(e.Description, want) {
 		t.Errorf("got %+v, %v; want %+v", e, err, want)
 	}
 }
@@ -73,7 +73,7 @@ func TestShareOfADescriptionIsRead(t *testing.T) {
 		modeltest.Describe(t, a, want)
 		saveFixture(t, file, a.Store.(*storetest.MemoryStore))
 	}
-	if e, err := inventory.Find(t.Context(), storetest.LoadFixture(t, file), nil, "vol0", record.VolumeID{}); err != nil || !reflect.DeepEqual(e.Description, want) {
+	if e, err := inventory.Find(t.Context(), storetest.LoadFixture(t, file), nil, "vol0"); err != nil || !reflect.DeepEqual(e.Description, want) {
 		t.Errorf("got %+v, %v; want %+v", e, err, want)
 	}
 }
@@ -144,7 +144,7 @@ func TestBadDescriptionIsNamed(t *testing.T) {
 		if err := a.Store.Put(t.Context(), name, c.key.Seal(archive.KindDescription, name, record.CodecNone, []byte(c.content), len(c.content)), false); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := inventory.Find(t.Context(), a.Store, nil, "x", record.VolumeID{}); err == nil || !strings.Contains(err.Error(), c.cause) {
+		if _, err := inventory.Find(t.Context(), a.Store, nil, "x"); err == nil || !strings.Contains(err.Error(), c.cause) {
 			t.Errorf("%.60s: got %v, want %q", c.content, err, c.cause)
 		}
 		if _, err := a.Describe(t.Context(), func(*archive.Description) *archive.Description { return new(modeltest.Described()) }); (err == nil) != c.replaced {

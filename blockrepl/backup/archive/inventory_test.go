@@ -164,7 +164,7 @@ func TestVolumeOutlivesItsManifest(t *testing.T) {
 		} else {
 			m.Objects[name][60] ^= 1
 		}
-		h, err := inventory.Find(t.Context(), m, nil, "vol0", record.VolumeID{})
+		h, err := inventory.Find(t.Context(), m, nil, "vol0")
 		if err != nil || h.Volume != modeltest.VolumeID {
 			t.Fatalf("%s: find: %+v %v", how, h, err)
 		}

@@ -198,13 +198,13 @@ type missing struct{ error }
 
 func (e missing) Unwrap() []error { return []error{e.error, objstore.ErrMissing} }
 
-// Find returns the volume that a name or an id means now. It skips the volume except, the target of a restore.
-func Find(ctx context.Context, s objstore.Store, k archive.Key, name string, except record.VolumeID) (*Entry, error) {
+// Find returns the volume that a name or an id means now.
+func Find(ctx context.Context, s objstore.Store, k archive.Key, name string) (*Entry, error) {
 	c, err := ReadCatalog(ctx, s, k)
 	if err != nil {
 		return nil, err
 	}
-	return c.Without(except).Find(name)
+	return c.Find(name)
 }
 
 // Find returns the volume that a name or an id means now.

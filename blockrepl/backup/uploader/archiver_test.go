@@ -21,7 +21,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func scribble(c *servertest.Cluster, i int, r *rand.Rand, held []byte) {
@@ -168,7 +167,7 @@ func TestLongStoreOutageLeavesAGap(t *testing.T) {
 			return st.Number == v.Committed && st.Gaps == 1 && st.Bases == 2
 		})
 	})
-	a, err := inventory.Find(t.Context(), store, nil, "vol0", record.VolumeID{})
+	a, err := inventory.Find(t.Context(), store, nil, "vol0")
 	if err != nil {
 		t.Fatal(err)
 	}

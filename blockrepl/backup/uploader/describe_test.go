@@ -18,7 +18,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // slowly makes virtual time cheap.
@@ -30,7 +29,7 @@ func slowly(o uploader.Options) func(*server.Options) {
 func entryOf(t *testing.T, store objstore.Store, name string) *inventory.Entry {
 	t.Helper()
 	time.Sleep(time.Minute) // virtual time
-	e, err := inventory.Find(t.Context(), store, nil, name, record.VolumeID{})
+	e, err := inventory.Find(t.Context(), store, nil, name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +110,7 @@ func TestUnwrittenVolumeIsOnlyDescribed(t *testing.T) {
 	c := servertest.NewCluster(t, 1, func(o *server.Options) { o.Archive = &uploader.Options{Store: store, Every: time.Second} })
 	c.Start(0)
 	c.Await(0, "described", func(st client.VolumeStatus) bool { return st.Archive != nil && st.Archive.HasAll(st.Committed) })
-	if e, err := inventory.Find(t.Context(), store, nil, "vol0", record.VolumeID{}); err != nil || !e.Unwritten || e.Manifest != nil || e.Size != c.Volume.Size {
+	if e, err := inventory.Find(t.Context(), store, nil, "vol0"); err != nil || !e.Unwritten || e.Manifest != nil || e.Size != c.Volume.Size {
 		t.Errorf("got %+v, %v", e, err)
 	}
 }
@@ -135,7 +134,7 @@ func TestVolumeIsLeftOutOfTheArchive(t *testing.T) {
 		if s := signOf(t, &archive.Archive{Store: store, Volume: before.Volume}); time.Since(s.Time) < 2*archive.HeartbeatEvery || s.Time.IsZero() {
 			t.Errorf("the heartbeat should only remember a volume with backup=no: %+v", s)
 		}
-		if _, err := inventory.Find(t.Context(), store, nil, "cache", record.VolumeID{}); !errors.Is(err, objstore.ErrMissing) {
+		if _, err := inventory.Find(t.Context(), store, nil, "cache"); !errors.Is(err, objstore.ErrMissing) {
 			t.Errorf("a volume that never had a backup: %v", err)
 		}
 		c.Must(c.Operator(0).Set(t.Context(), "vol0", client.SetRequest{Backup: new(true)}))

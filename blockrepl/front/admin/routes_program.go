@@ -45,20 +45,20 @@ func programRoutes() []operation.Route {
 		}),
 	}, {
 		Name:    "server invite",
-		Pattern: "POST /v1/invite", Action: access.ManageServers, Changes: true, Secret: true, Internal: true, Direct: true,
+		Pattern: "POST /v1/invite", Action: access.ManageServers, Changes: true, Internal: true, Direct: true,
 		Summary: "Store the invitation of a new server.",
 		Handler: byProgram[client.InviteRequest, client.InviteReport](),
 	}, {
-		Pattern: "POST " + client.PlanInvitePath, Action: access.ManageServers, Secret: true, Internal: true, Direct: true,
+		Pattern: "POST " + client.PlanInvitePath, Action: access.ManageServers, Internal: true, Direct: true,
 		Summary: "Check an invitation without storing it.",
 		Handler: byProgram[client.InviteRequest, client.InviteReport](),
 	}, {
 		Name:    "join",
-		Pattern: "POST " + client.JoinPath, Action: access.Enter, Changes: true, Secret: true, Internal: true, Direct: true,
+		Pattern: "POST " + client.JoinPath, Action: access.Enter, Changes: true, Internal: true, Direct: true,
 		Summary: "Join the cluster with an invitation's token.",
 		Handler: byProgram[client.JoinRequest, client.JoinReport](),
 	}, {
-		Pattern: "POST " + client.PlanJoinPath, Action: access.Enter, Secret: true, Internal: true, Direct: true,
+		Pattern: "POST " + client.PlanJoinPath, Action: access.Enter, Internal: true, Direct: true,
 		Summary: "Check an invitation's token without using it.",
 		Handler: byProgram[client.JoinRequest, client.JoinReport](),
 	}, {

@@ -166,7 +166,7 @@ func (h *holding) prepare(ctx context.Context, share gateway.Share, state gatewa
 func (h *holding) makeEntrance(share gateway.Share, running export.Export) (entrance, error) {
 	listener := running.Listener()
 	if !share.Address.IsValid() {
-		r, err := startRelay(netip.AddrPortFrom(h.host.options.RelayAddress, uint16(share.Port)), listener, guestsOf(share), relaySilenceMax, h.log)
+		r, err := startRelay(netip.AddrPortFrom(netip.Addr{}, uint16(share.Port)), listener, guestsOf(share), relaySilenceMax, h.log)
 		if err != nil {
 			return nil, err
 		}

@@ -52,9 +52,7 @@ type Options struct {
 	NBD    client.Addr // of the server or door on this host
 	Kinds  map[client.ShareKind]export.Kind
 	Layer  Layer // may be nil
-	// RelayAddress is where shares with a port listen. The zero value means all addresses of the host.
-	RelayAddress netip.Addr
-	Log          *slog.Logger
+	Log    *slog.Logger
 }
 
 // Layer puts another device, such as one of LUKS, between a volume and its export. It is asked about every share. Each

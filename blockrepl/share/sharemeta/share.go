@@ -60,8 +60,7 @@ type ServableShare struct {
 	Secret       client.ShareSecret
 	SizeBytes    int64
 	SharedVolume bool
-	Master       record.ServerID // the server that led the volume last
-	Version      uint64          // grows with each change of the share
+	Version      uint64 // grows with each change of the share
 }
 
 // These are the words by which Find finds a share, besides those of ShareDefinition.exclusive.
@@ -272,7 +271,7 @@ func ServableIn(t *directory.Metadata, id record.VolumeID) (ServableShare, bool)
 	}
 	v, _ := t.Volume(id)
 	return ServableShare{Share: s.Definition.Of(&v), ID: id, Secret: s.Definition.Secret, SizeBytes: v.Size, SharedVolume: s.Definition.SharedVolume,
-		Master: v.Master(), Version: s.Version.Number}, true
+		Version: s.Version.Number}, true
 }
 
 // AllServable returns the shares that gateways may serve, sorted by name.

@@ -34,7 +34,7 @@ func (d *process) becomeLimited(o *server.Options) *limited.Cluster {
 	o.Archive = nil
 	o.Servers = slices.DeleteFunc(o.Servers, func(s server.ServerAddr) bool { return s.ID != o.ID })
 	return limited.NewCluster(limited.Options{Self: o.ID, Limit: d.limit, TLS: d.reloads.keys.links.DoorTLS,
-		Data: d.cfg.Data, Version: d.version, Logger: d.log,
+		Data: d.cfg.Data, Version: d.version,
 		Addr:   func() client.Addr { return ownAddr(d.reloads.cfg.Load()) },
 		Check:  func(c *x509.Certificate) error { return d.server.Trust().Check(c) },
 		Revoke: func(r directory.Revocation) { _ = d.server.Directory().Put(r.Entry()) }, // Put ignores an invalid revocation

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net"
 	"os"
@@ -54,7 +53,6 @@ type Options struct {
 	Check   func(*x509.Certificate) error // refuses a revoked certificate
 	Data    string                        // the data directory
 	Version string
-	Logger  *slog.Logger
 }
 
 // Cluster is the cluster as a limited door reaches it. It is safe for concurrent use.

@@ -3,7 +3,6 @@ package limited
 import (
 	"bytes"
 	"flag"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -56,7 +55,7 @@ func TestMessagesMatchTheGoldenFile(t *testing.T) {
 }
 
 func TestDoorReadsItsSavedServers(t *testing.T) {
-	c := NewCluster(Options{Data: "testdata", Seeds: func() Addresses { return Addresses{} }, Logger: slog.New(slog.DiscardHandler)})
+	c := NewCluster(Options{Data: "testdata", Seeds: func() Addresses { return Addresses{} }})
 	if got, want := c.servers(), (Addresses{record.MustServerID("a"): {"10.0.0.1:10810"}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
