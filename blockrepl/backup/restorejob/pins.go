@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -19,7 +20,7 @@ func (r *run) pinAll(ctx context.Context, volumes []volumeRow, pending []int) []
 	}
 	by := r.server.Uploader().Pinner(archive.RestoreJob, r.spec.Job)
 	by.All = r.spec.Request.WithSnapshots
-	each(pending, lookupsMax, func(i int) {
+	jobs.Each(pending, lookupsMax, func(_, i int) {
 		a := &archive.Archive{Store: store, Key: key}
 		if a.Volume.UnmarshalText([]byte(volumes[i].Reads)) == nil {
 			pins[i] = a.Pin(ctx, record.Seq(volumes[i].Number), by)

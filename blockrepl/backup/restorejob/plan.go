@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -132,7 +133,7 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 		p.volumes = append(p.volumes, &attempt{volumeRow: row, cluster: p.cluster})
 	}
 	chosen := p.pending()
-	each(chosen, lookupsMax, func(at *attempt) { p.prepare(ctx, at, ch.unrecorded[at.Volume]) })
+	jobs.Each(chosen, lookupsMax, func(_ int, at *attempt) { p.prepare(ctx, at, ch.unrecorded[at.Volume]) })
 	taken := takenBy(s.server.Directory().Metadata(), func(other *spec) bool { return maySee(o.Operator, other.Operator) })
 	for _, at := range chosen {
 		if at.Outcome == client.RestoreFailed && taken[at.Volume] != "" { // the obstacle may be that job's partial volume
@@ -173,7 +174,7 @@ func (p *plan) askContents(ctx context.Context) {
 	}
 	var mu sync.Mutex
 	contents := map[string]content{}
-	each(p.status.ClusterVolumes, lookupsMax, func(v client.ClusterVolume) {
+	jobs.Each(p.status.ClusterVolumes, lookupsMax, func(_ int, v client.ClusterVolume) {
 		has := p.ask(ctx, &v)
 		mu.Lock()
 		defer mu.Unlock()
@@ -264,7 +265,7 @@ func (p *plan) checkReaders(ctx context.Context) (map[string]string, error) {
 	blind := map[string]string{}
 	probe := pending[0]
 	holders := runningHolders(p.status)
-	each(holders, lookupsMax, func(id string) {
+	jobs.Each(holders, lookupsMax, func(_ int, id string) {
 		if _, err := p.reach(id, "").PlanRestore(ctx, probe.Volume, probe.q); err != nil {
 			mu.Lock()
 			defer mu.Unlock()

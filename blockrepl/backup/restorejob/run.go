@@ -130,7 +130,7 @@ func (r *run) restoreAll(ctx context.Context, volumes []volumeRow) error {
 	pins := r.pinAll(ctx, volumes, pending)
 	unstored := make([]error, len(volumes))
 	readers := max(1, len(runningHolders(r.status))-len(r.spec.Blind))
-	each(pending, min(fillsMax, fillsPerServer*readers), func(i int) {
+	jobs.Each(pending, min(fillsMax, fillsPerServer*readers), func(_, i int) {
 		planned := volumes[i].ReadBytes
 		r.restore(ctx, &volumes[i])
 		r.unpin(pins[i], &volumes[i])

@@ -52,7 +52,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -114,19 +113,6 @@ func (s *Service) begin(parent context.Context, id string, planning bool) (_ con
 			delete(s.active, id)
 		}
 	}
-}
-
-// each calls do for the elements of a list, limit at a time, and waits for all.
-func each[T any](list []T, limit int, do func(T)) {
-	var all errgroup.Group
-	all.SetLimit(limit)
-	for _, x := range list {
-		all.Go(func() error {
-			do(x)
-			return nil
-		})
-	}
-	_ = all.Wait() // no goroutine returns an error
 }
 
 func shortID(uuid string) string { return uuid[:min(8, len(uuid))] }

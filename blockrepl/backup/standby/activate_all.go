@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -218,7 +219,7 @@ func (a *activating) activateSelected(ctx context.Context) {
 			}
 		}
 		results := make([]activated, len(due))
-		each(len(due), commandsMax, func(i int) { results[i] = a.activate(ctx, &due[i]) })
+		jobs.Each(due, commandsMax, func(i int, _ local) { results[i] = a.activate(ctx, &due[i]) })
 		for i, l := range due {
 			if _, tried := a.results[l.ID]; !tried && isOutcomeUnknown(results[i]) { // restart the deadline, because the attempt may have taken hours
 				ends[l.ID] = time.Now().Add(masterWait)

@@ -301,7 +301,7 @@ func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement,
 			defer cancel()
 		}
 		how := reading{impatient: true, afresh: len(q.Renamed) > 0}
-		each(len(policies), commandsMax, func(i int) { catalogs[i], failures[i] = s.readCatalog(ctx, &policies[i], how) })
+		jobs.Each(policies, commandsMax, func(i int, _ backupmeta.Follow) { catalogs[i], failures[i] = s.readCatalog(ctx, &policies[i], how) })
 		r.Slow = ctx.Err() != nil
 	}
 	r.Names = map[record.VolumeID]string{}

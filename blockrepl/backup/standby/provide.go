@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/backupmeta"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -42,7 +43,7 @@ func (p *pass) provide(ctx context.Context) (report []client.FollowedVolume, cha
 		}
 		changed = changed || x.wait == nil && (x.action != client.FollowKeeps || x.retarget)
 	}
-	each(len(list), creationsMax, func(i int) {
+	jobs.Each(list, creationsMax, func(i int, _ pairing) {
 		if err := p.carryOut(ctx, &list[i], &report[i]); err != nil {
 			report[i].Failure, report[i].Outcome = err.Error(), client.OutcomeOf(err)
 			report[i].Cause = operation.FailureOf(err).Body.Cause

@@ -195,20 +195,6 @@ func (s *Service) policyOf(state *writers.Standby) (*backupmeta.Follow, error) {
 	return &o, nil
 }
 
-// each calls do for the indexes below n, at most limit at a time.
-func each(n, limit int, do func(i int)) {
-	var all sync.WaitGroup
-	places := make(chan struct{}, limit)
-	for i := range n {
-		places <- struct{}{}
-		all.Go(func() {
-			defer func() { <-places }()
-			do(i)
-		})
-	}
-	all.Wait()
-}
-
 // timeOf converts nanoseconds since 1970, of which 0 means none.
 func timeOf(ns int64) time.Time {
 	if ns == 0 {

@@ -9,8 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/address"
 )
@@ -64,21 +64,14 @@ func (h *Host) checkLeftovers(share gateway.Share) error {
 func (h *Host) CleanUp(ctx context.Context) error {
 	leftovers := h.leftovers()
 	errs := make([]error, len(leftovers))
-	slots := make(chan struct{}, cleanUpsMax)
-	var all sync.WaitGroup
-	for i, held := range leftovers {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
-			if err := held.cleanUp(ctx); err != nil {
-				errs[i] = fmt.Errorf("clean up after an earlier gateway in %s: %w", held.dir, err)
-				h.mu.Lock()
-				defer h.mu.Unlock()
-				held.obstacle = errs[i]
-			}
-		})
-	}
-	all.Wait()
+	jobs.Each(leftovers, cleanUpsMax, func(i int, held *holding) {
+		if err := held.cleanUp(ctx); err != nil {
+			errs[i] = fmt.Errorf("clean up after an earlier gateway in %s: %w", held.dir, err)
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			held.obstacle = errs[i]
+		}
+	})
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return errors.Join(append(errs, h.restoreSettingsLocked())...) // the earlier process may have ended just before that step

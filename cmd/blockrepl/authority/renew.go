@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
-	"golang.org/x/sync/errgroup"
 )
 
 // Comes from: an operator on the host with the CA. Does: collects the servers' signing requests, verifies and signs
@@ -158,25 +158,19 @@ func (n *Renewal) choose(ctx context.Context, names []string) error {
 
 // each runs step concurrently for every server whose renewal has not failed yet, and records failures in the report.
 func (n *Renewal) each(ctx context.Context, step func(context.Context, *RenewOutcome) error) {
-	var all errgroup.Group
-	all.SetLimit(renewAtOnce)
-	for i := range n.report.Servers {
+	jobs.Each(n.report.Servers, renewAtOnce, func(i int, _ RenewOutcome) {
 		o := &n.report.Servers[i]
 		if o.Reason != "" {
-			continue
+			return
 		}
-		all.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, n.o.Timeout)
-			defer cancel()
-			if err := step(ctx, o); err != nil {
-				f := n.o.Explain(err)
-				o.Reason = f.Err.Error()
-				o.Next = cmp.Or(f.Next, "see that server's log, then type: "+finding.Run("cert renew", o.Server).Text)
-			}
-			return nil
-		})
-	}
-	_ = all.Wait() // no call returns an error
+		ctx, cancel := context.WithTimeout(ctx, n.o.Timeout)
+		defer cancel()
+		if err := step(ctx, o); err != nil {
+			f := n.o.Explain(err)
+			o.Reason = f.Err.Error()
+			o.Next = cmp.Or(f.Next, "see that server's log, then type: "+finding.Run("cert renew", o.Server).Text)
+		}
+	})
 }
 
 func (n *Renewal) collect(ctx context.Context, o *RenewOutcome) error {

@@ -11,7 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sync/errgroup"
 )
 
 // Comes from: the tree of commands. Does: the steps with which most commands begin and end. Goes to: the command.
@@ -93,17 +92,4 @@ func warn(w io.Writer, texts ...string) {
 			fmt.Fprintln(w, "warning: "+text)
 		}
 	}
-}
-
-// inParallel calls do for 0 to n-1, limit at a time, and waits for all.
-func inParallel(n, limit int, do func(i int)) {
-	var all errgroup.Group
-	all.SetLimit(limit)
-	for i := range n {
-		all.Go(func() error {
-			do(i)
-			return nil
-		})
-	}
-	_ = all.Wait() // no call returns an error
 }

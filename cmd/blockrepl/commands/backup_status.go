@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -144,7 +145,7 @@ const (
 func confirmBackups(ctx context.Context, a *client.Client, cluster *client.ClusterStatus, list []volumeBackup) {
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
-	inParallel(len(list), confirmsMax, func(i int) {
+	jobs.Each(list, confirmsMax, func(i int, _ volumeBackup) {
 		b := &list[i]
 		v := cluster.ClusterVolume(b.name)
 		if v == nil || b.Server == "" || b.LeftOut != "" || reportIsCurrent(cluster, v, b.Server) {

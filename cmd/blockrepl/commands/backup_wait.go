@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -184,7 +185,7 @@ func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []
 	told := map[string]bool{}
 	for list = slices.Clone(list); ; {
 		now := time.Now() // the same for all volumes, so that clones can share an audit
-		inParallel(len(list), confirmsMax, func(i int) { list[i].ask(ctx, &quiet, now) })
+		jobs.Each(list, confirmsMax, func(_ int, b *awaitedBackup) { b.ask(ctx, &quiet, now) })
 		list = slices.DeleteFunc(list, func(b *awaitedBackup) bool { return b.over })
 		doubts := map[string]string{}
 		for _, b := range list {
