@@ -3,9 +3,9 @@ package commands
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/urfave/cli/v2"
@@ -116,8 +116,5 @@ func removedText(list []client.KeptVolume) string {
 // someOf lists the first names, and counts the rest.
 func someOf(names []string) string {
 	const shown = 12
-	if len(names) > shown {
-		return fmt.Sprintf("%s, %d more", strings.Join(names[:shown], ", "), len(names)-shown)
-	}
-	return strings.Join(names, ", ")
+	return units.Some(names, shown)
 }

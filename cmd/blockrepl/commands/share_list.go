@@ -112,15 +112,8 @@ func printShare(w io.Writer, s *client.ShareStatus) {
 	if s.Gateway != "" {
 		facts = append(facts, [2]string{"gateway", s.Gateway + ", since " + client.FormatTime(s.Since)})
 	}
+	printFacts(w, append(facts, [2]string{"clients", term.OrNone(strings.Join(clients, " "))}))
 	t := term.NewTable(w)
-	for _, fact := range append(facts, [2]string{"clients", term.OrNone(strings.Join(clients, " "))}) {
-		if fact[1] != "" {
-			t.Row(fact[0], fact[1])
-		}
-	}
-	t.Flush()
-	fmt.Fprintln(w)
-	t = term.NewTable(w)
 	t.Row("GATEWAY", "SERVER", "STATE")
 	for _, g := range s.Gateways {
 		state := "ready"

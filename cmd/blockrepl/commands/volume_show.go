@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -114,15 +115,8 @@ func memberOptions(members []client.MemberStatus, master string) option.Values {
 
 func (v *shownVolume) print(c *cli.Context, st *client.ClusterStatus) {
 	w := c.App.Writer
+	printFacts(w, v.facts(st))
 	t := term.NewTable(w)
-	for _, fact := range v.facts(st) {
-		if fact[1] != "" {
-			t.Row(fact[0], fact[1])
-		}
-	}
-	t.Flush()
-	fmt.Fprintln(w)
-	t = term.NewTable(w)
 	t.Row("MEMBER", "ROLE", "STATE", "DISK", "USED", "SCRUB")
 	for _, m := range v.Roster {
 		t.Row(v.memberRow(m, st)...)
@@ -242,4 +236,16 @@ func (v *shownVolume) memberRow(m client.MemberStatus, st *client.ClusterStatus)
 		}
 	}
 	return []string{m.Server, role, cmp.Or(strings.Join(state, ", "), "up"), disk, used, scrub}
+}
+
+// printFacts prints a table of the facts that have a value, and an empty line. A fact is a name and its value.
+func printFacts(w io.Writer, facts [][2]string) {
+	t := term.NewTable(w)
+	for _, fact := range facts {
+		if fact[1] != "" {
+			t.Row(fact[0], fact[1])
+		}
+	}
+	t.Flush()
+	fmt.Fprintln(w)
 }

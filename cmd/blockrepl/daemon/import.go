@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/nbd"
 	"golang.org/x/sync/semaphore"
@@ -58,7 +59,7 @@ func (e *exports) serveImport(w http.ResponseWriter, r *http.Request) {
 		admin.Fail(w, fmt.Errorf("write to volume %s: %w", q.Get("volume"), err), "")
 		return
 	}
-	reply(w, client.ImportReport{WrittenBytes: written, Receipt: client.ImportReceipt(q.Get(client.UUIDParameter))})
+	operation.Answer(w, client.ImportReport{WrittenBytes: written, Receipt: client.ImportReceipt(q.Get(client.UUIDParameter))})
 }
 
 // partlyDone is the error of a request that has changed something.

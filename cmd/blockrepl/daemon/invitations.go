@@ -24,6 +24,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -138,7 +139,7 @@ func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 		err = r.checkInvite(&q)
 	}
 	if err == nil && req.URL.Path == client.PlanInvitePath {
-		reply(w, client.InviteReport{})
+		operation.Answer(w, client.InviteReport{})
 		return
 	}
 	if err == nil && !isLimited(&q) { // a limited door (proxy) keeps its old certificate until the invitation is used
@@ -154,7 +155,7 @@ func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 	}
 	r.log.Info("a server is invited to join the cluster", "peer", q.Server, "addr", q.Addr, "valid", time.Duration(q.ValidSeconds)*time.Second)
 	cfg := r.cfg.Load()
-	reply(w, client.InviteReport{Addr: cfg.Server(cfg.ID).Addr})
+	operation.Answer(w, client.InviteReport{Addr: cfg.Server(cfg.ID).Addr})
 }
 
 // checkInvite runs the checks of a join in advance, so that the operator sees problems when inviting.
@@ -277,7 +278,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	out.Servers = r.serversFor(out.Server)
-	reply(w, out)
+	operation.Answer(w, out)
 }
 
 func (r *reloader) originOf(req *http.Request) origin {
@@ -319,9 +320,4 @@ func (r *reloader) serversFor(self string) (list []client.ServerAddress) {
 		}
 	}
 	return list
-}
-
-func reply(w http.ResponseWriter, v any) {
-	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v) // fails only if the client disconnected
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/limited"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -64,7 +65,7 @@ func (d *process) answerAsLimitedDoor(w http.ResponseWriter, r *http.Request, re
 			replyError(w, http.StatusBadGateway, &client.CommandError{Text: err.Error(), Next: "ask the administrator of the cluster"})
 			return true
 		}
-		reply(w, st)
+		operation.Answer(w, st)
 	case request.Route.AtDoor && request.Server == "":
 		return false
 	default:
@@ -77,5 +78,5 @@ func (d *process) answerAsLimitedDoor(w http.ResponseWriter, r *http.Request, re
 func replyError(w http.ResponseWriter, status int, e *client.CommandError) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	reply(w, e)
+	operation.Answer(w, e)
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
@@ -58,7 +59,7 @@ func TestRefusedNBDClientLearnsTheGroup(t *testing.T) {
 
 func TestPortForCommandsAdmitsOnlyTheServersUser(t *testing.T) {
 	users, ln, stranger := guarded(t)
-	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { reply(w, client.RetireReport{}) })}
+	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { operation.Answer(w, client.RetireReport{}) })}
 	go func() { _ = srv.Serve(users.guard(listener{Listener: ln, service: "admin"})) }() // until Close
 	defer srv.Close()
 	send := func(d *net.Dialer) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: resize, once the volume has grown. Does: closes the connections of clients that reconnect by
@@ -27,7 +28,7 @@ func (a *admission) serveReconnect(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	q.SizeBytes, _ = strconv.ParseInt(req.URL.Query().Get("size_bytes"), 10, 64) // the API has refused anything but a number
-	reply(w, a.reconnect(q))
+	operation.Answer(w, a.reconnect(q))
 }
 
 func (a *admission) reconnect(q client.ReconnectRequest) (r client.ReconnectReport) {

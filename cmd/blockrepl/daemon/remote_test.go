@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
@@ -102,7 +103,7 @@ func TestAdminAddressNamesTheLocalUser(t *testing.T) {
 		}
 		s := newLocalServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			id, _ := access.From(r.Context())
-			reply(w, id)
+			operation.Answer(w, id)
 		}), nil)
 		go s.Serve(ln)
 		defer s.Close()

@@ -51,7 +51,7 @@ type renewals struct {
 
 func (n *renewals) register(api *admin.API) {
 	api.Handle("POST "+requestPath, n.step(func(*http.Request, []byte) (any, error) { return n.keys.request() }))
-	api.Handle("GET /v1/certificates/doors", func(w http.ResponseWriter, _ *http.Request) { reply(w, n.server.Trust().Doors()) })
+	api.Handle("GET /v1/certificates/doors", func(w http.ResponseWriter, _ *http.Request) { operation.Answer(w, n.server.Trust().Doors()) })
 	api.Handle("POST "+installPath, n.step(n.install))
 	api.Handle("POST /v1/certificates/{server}/request", n.step(n.forwardStep(requestPath)))
 	api.Handle("POST /v1/certificates/{server}/install", n.step(n.forwardStep(installPath)))
@@ -75,7 +75,7 @@ func (n *renewals) step(do func(*http.Request, []byte) (any, error)) http.Handle
 		} else if err != nil {
 			admin.Fail(w, err, "")
 		} else {
-			reply(w, answer)
+			operation.Answer(w, answer)
 		}
 	}
 }

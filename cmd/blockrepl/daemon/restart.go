@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: check --restart. Does: lists the clients that may depend on this process. Goes to: the operator,
@@ -34,7 +35,7 @@ func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
 		}
 	}
 	slices.Sort(names)
-	reply(w, slices.Compact(names))
+	operation.Answer(w, slices.Compact(names))
 }
 
 // CheckRestart returns a refusal if the server at admin has clients that may not survive its restart.
