@@ -3,6 +3,7 @@ package stores
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -51,13 +52,10 @@ func (h *holds) change(id record.VolumeID, by int) {
 	}
 }
 
-func (h *holds) list() (ids []record.VolumeID) {
+func (h *holds) list() []record.VolumeID {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for id := range h.count {
-		ids = append(ids, id)
-	}
-	return ids
+	return slices.Collect(maps.Keys(h.count))
 }
 
 // Keep protects a volume's logs in the store from the sweep, until release is called.
