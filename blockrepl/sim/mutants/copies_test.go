@@ -51,7 +51,7 @@ var copying = area{"blockrepl", []mutation{
 		{"stepsOf(n.Mark) < stepsOf(mark)", "stepsOf(n.Mark) > stepsOf(mark)"},
 	}},
 	{"resume a restore of a later moment", test("TestRestoreResumesAtTheStagingImageThatLagsMost"), edits{
-		{" || n.Seq > j.Seq", ""},
+		{" && seq <= j.Seq", ""},
 	}},
 	{"found a volume on a server that missed a batch", test("TestCopyThatRestartsDuringARestoreGetsAResync"), edits{
 		{"func(o record.ServerID) bool { return o == id })\n\tf.failure", "func(o record.ServerID) bool { return false })\n\tf.failure"},
