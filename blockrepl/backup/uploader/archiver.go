@@ -85,6 +85,7 @@ type Archiver struct {
 
 	refreshed     time.Time // when this server last read where the archive ends; zero unless it has sent all records since
 	auditWanted   atomic.Bool
+	hasBegun      bool // this round is the server's first as the sender
 	hasDemandSlot bool // this round holds one of Service.demandSlots
 
 	pause        atomic.Pointer[string] // why the uploads are paused; nil if they are not
@@ -231,8 +232,11 @@ func (a *Archiver) step(ctx context.Context) error {
 		return nil
 	}
 	a.publish(err)
-	if err != nil {
+	if err != nil || a.hasBegun { // the others may still show what this server said under its former settings
+		a.hasBegun = false
 		a.spreadNews()
+	}
+	if err != nil {
 		a.v.Warn("the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
 	}
 	a.demands.noteRound(a.audited.suspect != nil, err)
@@ -268,7 +272,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		a.refreshed, a.audited.time, a.snapshots.checked = time.Time{}, time.Time{}, time.Time{}
 		a.auditWanted.Store(true) // which also has a clone check its origin's backup
 		a.base.trusted = now
-		defer a.spreadNews() // the others may still show what this server said under its former settings
+		a.hasBegun = true
 	}
 	if !used || a.v.State().Loading { // wait for an init or a restore to finish
 		return nil
