@@ -189,6 +189,20 @@ func TestSlaveThatHasPassedOnFewerBytesIsNext(t *testing.T) {
 	m.send(c, 10, 11, "10..11 via b")
 }
 
+func TestRelayThatIsTooSlowGivesUpItsTurn(t *testing.T) {
+	r := Router{PatienceMax: time.Second}
+	route := func(first record.Seq) wire.Message {
+		m, _ := r.Route(0, Frame{To: c, Append: frame(first, first), End: 9}, []Link{{c, time.Millisecond, 1 << 20}, {b, time.Millisecond, 1}})
+		return m
+	}
+	if _, direct := route(1).(*wire.Append); !direct {
+		t.Fatal("b is too slow, but gets the turn")
+	}
+	if _, passes := route(2).(*wire.PassOn); !passes {
+		t.Error("c does not get the next turn")
+	}
+}
+
 func TestShunnedRelayMakesUpNoTurns(t *testing.T) {
 	m := newMaster(t)
 	m.send(c, 1, 2, "1..2 via b")

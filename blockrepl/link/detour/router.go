@@ -108,6 +108,9 @@ func (r *Router) addPlan(now time.Duration, recs []*record.Record, links []Link)
 		return
 	}
 	recs = piece(recs, relay.Rate)
+	reputation := r.reputationOf(relay.Peer)
+	r.level = max(r.level, reputation.passed)
+	reputation.passed = r.level + bytesOf(recs) // even if the relay is too slow for recs, or it would keep the turn
 	takes := Takes(bytesOf(recs)*int64(len(links)), relay.Rate)
 	if takes > r.PatienceMax {
 		return
@@ -124,9 +127,6 @@ func (r *Router) addPlan(now time.Duration, recs []*record.Record, links []Link)
 	}
 	p.within = min(patienceLeast+patienceTimes*(p.wait+takes), r.PatienceMax)
 	r.plans = append(r.plans, p)
-	reputation := r.reputationOf(relay.Peer)
-	r.level = max(r.level, reputation.passed)
-	reputation.passed = r.level + bytesOf(recs)
 }
 
 // nextRelay returns the slave that has passed on the fewest bytes, among those that are not shunned.
