@@ -102,6 +102,7 @@ func TestEachRecordLeavesTheMasterOnce(t *testing.T) {
 			onShapedLinks(t, job.servers, func(t *testing.T, c *shapedCluster) {
 				data := c.noise(job.size)
 				c.load(c.noise(1<<20), 4, 8<<20) // more than a frame is in flight, so the links are sure to have a queue
+				c.load(data, job.depth, 4<<20)   // the slaves that have passed on one large record less make up for it
 				got := c.load(data, job.depth, job.total)
 				if got.sent["a"] > job.sentMost || got.speed < job.speedLeast {
 					t.Errorf("the master sends %.3f bytes for a byte, want at most %v; the speed is %.2f, want %v", got.sent["a"], job.sentMost, got.speed, job.speedLeast)
