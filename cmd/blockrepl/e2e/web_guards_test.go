@@ -125,7 +125,8 @@ func liftABar(b *browser, a *server) {
 		}
 		return conn, err
 	}
-	if _, err := write(); err != nil {
+	old, err := write()
+	if err != nil {
 		t.Fatal(err)
 	}
 	b.open(a.admin, "?do=rollback&volume=vol0&at=monday")
@@ -140,6 +141,7 @@ func liftABar(b *browser, a *server) {
 	if o := a.command("volume", "show", "vol0"); !strings.Contains(o.stdout, "volume admit") {
 		t.Errorf("the terminal shows no bar: %v", o)
 	}
+	old.close() // or the next connection would count as one more of the VM that has seen the former content
 	b.press(`[aria-label="Admit vm1"]`)
 	b.enter("confirm", "vol0")
 	b.confirm("would be admitted")
