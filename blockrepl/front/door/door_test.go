@@ -428,6 +428,22 @@ func TestNewConnectionResumesForItsSiblings(t *testing.T) {
 	})
 }
 
+// The client was told that the server has no such volume.
+func TestSiblingOfASupersededConnectionIsRefusedWithItsReason(t *testing.T) {
+	inWorld(t, idDoor, func(t *testing.T, w *world) {
+		first := w.open(true)
+		first.cancel(net.ErrClosed) // it has not searched again yet
+		first.upstream.Load().route.end(errSilent)
+		synctest.Wait()
+		first.gone.Store(false)
+		w.locked(func() { w.refuse = map[record.ServerID]error{idA: volume.ErrSuperseded, idB: volume.ErrSuperseded} })
+		_, _, err := w.door.Open(t.Context(), Request{Identity: "vm"}, new(fakeClient), Options{Layout: w.layout})
+		if !errors.Is(err, volume.ErrSuperseded) || !errors.Is(err, nbd.ErrNotPermitted) {
+			t.Errorf("got %v, want a refusal that names its cause", err)
+		}
+	})
+}
+
 // It runs in real time, because virtual time stands still while a goroutine waits for a mutex.
 func TestReadStuckInTheLocalDiskDisconnectsTheClient(t *testing.T) {
 	w := &world{t: t, layout: Layout{Master: idA, Copies: []record.ServerID{idA}}, disk: make(chan struct{})}

@@ -187,6 +187,8 @@ func superseded(err error) bool { return errors.Is(err, volume.ErrSuperseded) }
 func forNewClient(err error) error {
 	failed, ok := errors.AsType[*searchError](err)
 	switch {
+	case !ok && superseded(err) && !denied(err): // the connection has joined the group of an older one
+		return fmt.Errorf("%w: %w; stop its old VM or device, which is still connected", nbd.ErrNotPermitted, err)
 	case !ok:
 		return err
 	case failed.refusal() != nil:
