@@ -35,7 +35,7 @@ happens to many volumes for one reason is one line, which names them.
 "2026-01-31", "2026-01-31 15:04", 15:04.
 
 --json prints one object a line, and a separate object for each volume. Scripts should test
-"kind"; docs/watch/monitoring.md lists the kinds, and how to run a program at each event.
+"kind"; docs/reference/events.md lists the kinds.
 
 EXAMPLES:
    blockrepl events vol0 --since 2h

@@ -113,7 +113,7 @@ func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"archive"}, {"server"}, {"volume"}, {"disk"}} {
 		keys = append(keys, config.Keys(table)...)
 	}
-	forPrograms := []string{"docs/platforms/api.md", "docs/backup/archive.md", "docs/security/projects.md", "docs/shares/shares.md", "docs/platforms/terraform.md"}
+	forPrograms := []string{"docs/platforms/api.md", "docs/backup/archive.md", "docs/security/projects.md", "docs/platforms/terraform.md"}
 	source := readDoc(t, "deploy/terraform/kinds.go")
 	for _, name := range []string{"archive_current", "archive_resource", "archive_setting", "cause", "client", "lifecycle", "project_resource",
 		"share", "share_commands", "share_resource", "snapshot_resource", "volume_resource"} {

@@ -49,7 +49,7 @@ func TestSystemdCanOrderEveryBootOfTheManual(t *testing.T) {
 	files["boot.target"] = "[Unit]\nWants=basic.target remote-fs.target " + strings.Join(units, " ") + "\n"
 	files["remote-fs.target.d/attach.conf"] = "[Unit]\nWants=blockrepl-attach@nbd0.service\n"
 	files["blockrepl.service.d/override.conf"] = "[Unit]\n" + quote("docs/setup.md", "RequiresMountsFor=/mnt/images")
-	clients := quote("docs/clients.md", "/dev/nbd0 /data .*") + quote("docs/shares/share-hosts.md", `\S+ /mnt/files nfs .*`)
+	clients := quote("docs/clients.md", "/dev/nbd0 /data .*") + quote("docs/shares/shares.md", `\S+ /mnt/files nfs .*`)
 	for name, mounts := range map[string]string{
 		"local disks":   "/dev/sdb /mnt/images ext4 defaults\n/dev/mapper/crypt0 /var/lib/blockrepl ext4 defaults\n/dev/sdd /srv/blockrepl/d1 xfs nofail\n",
 		"NFS":           "nas:/backup /mnt/images nfs defaults\n",

@@ -78,7 +78,7 @@ func (c *Config) checkHook(p *problems) {
 	}
 	for _, kind := range h.Events {
 		if !slices.Contains(kinds, kind) {
-			p.addf("hook: no kind of event is called %q%s; docs/watch/monitoring.md lists them", kind, term.DidYouMean(kind, kinds))
+			p.addf("hook: no kind of event is called %q%s; docs/reference/events.md lists them", kind, term.DidYouMean(kind, kinds))
 		}
 	}
 	if t := time.Duration(h.Timeout); t < 100*time.Millisecond || t > maxHookTimeout {

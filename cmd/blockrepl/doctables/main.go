@@ -22,8 +22,8 @@ var tables = []struct {
 	page   string
 	update update
 }{
-	{"docs/watch/monitoring.md", updateMetrics},
-	{"docs/watch/monitoring.md", updateEvents},
+	{"docs/reference/metrics.md", updateMetrics},
+	{"docs/reference/events.md", updateEvents},
 	{"docs/limits.md", updateLimits},
 }
 

@@ -154,7 +154,7 @@ func TestManualExamplesWork(t *testing.T) {
 		qemu-img convert -O qcow2 disk.raw debian.qcow2 && xz -k -0 disk.raw`)
 
 	const tuesday = "blockrepl snapshot create vol0@tuesday" // must differ from Monday
-	for _, name := range []string{"volumes", "volumes/import", "volumes/options", "volumes/throttling", "volumes/snapshots"} {
+	for _, name := range []string{"volumes", "volumes/import", "volumes/options", "volumes/snapshots"} {
 		a.runs(t, strings.Replace(page(t, "docs/"+name+".md"), tuesday, "qemu-io -f raw -c 'write -P 2 8M 64k' nbd://127.0.0.1/vol0; "+tuesday, 1))
 	}
 	mirror(t, a, section(t, "docs/volumes/import.md", "The disk of a running VM"))
