@@ -56,17 +56,14 @@ func (a *Archive) ForkIn(ctx context.Context, h *Manifest, segments []LogSegment
 	chains := NewChains(segments)
 	var others []LogSegment
 	for _, end := range chainEnds(h.Living(segments)) {
-		if differs, err := a.contradicts(ctx, h, chains, end.To); err != nil && !IsDamage(err) {
+		differs, err := a.contradicts(ctx, h, chains, end.To)
+		if differs && err == nil && !h.Forked {
+			differs, err = a.mayLive(ctx, h, end)
+		}
+		if err != nil && !IsDamage(err) {
 			return nil, err
 		} else if differs && err == nil {
 			others = append(others, end)
-		}
-	}
-	// A manifest of 0.5.0 lists no abandonments, so there only the epochs exclude the writes that a promotion gave up.
-	if !h.Forked {
-		var err error
-		if others, err = a.inHistory(ctx, h, others, DeadEnds{}); err != nil {
-			return nil, err
 		}
 	}
 	if len(others) == 0 {
@@ -80,6 +77,16 @@ func (a *Archive) ForkIn(ctx context.Context, h *Manifest, segments []LogSegment
 		}
 	}
 	return f, nil
+}
+
+// mayLive reports whether a branch that h does not list as abandoned is more than what a promotion gave up before h.Listed.
+func (a *Archive) mayLive(ctx context.Context, h *Manifest, end LogSegment) (bool, error) {
+	recs, err := a.Records(ctx, end)
+	if err != nil {
+		return false, err
+	}
+	last := recs[len(recs)-1]
+	return !h.Listed.IsZero() && !last.Epoch.Less(h.Listed) || h.InHistory(last) || h.newer(last), nil
 }
 
 // chainEnds returns the ascending log segments that no other continues, highest first.

@@ -224,6 +224,34 @@ func TestSenderKeepsItsBranchBesideALaterEpoch(t *testing.T) {
 	})
 }
 
+// Bug: if the old side of a split brain died before it had marked the manifest, restores gave the other side's writes without a word.
+func TestUnmarkedBranchInAnOlderEpochIsAForkUnlessAnOldReleaseMayHaveLeftIt(t *testing.T) {
+	w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
+	u, ctx := w.Up[0], t.Context()
+	shared := live(w, 0, 2)
+	live(w, 0, 5)
+	older := slices.Clone(w.Recs[shared.Seq:])
+	revert(w, shared.Seq)
+	live(w, 1, 3)
+	w.Send(0, false)
+	if _, err := u.Archive.PutRecords(ctx, shared.Pos(), older); err != nil {
+		t.Fatal(err)
+	}
+	wantFork(w, older[len(older)-1].Pos(), w.Last())
+
+	h := u.StoredManifest().Clone()
+	h.Listed = record.Epoch{} // as 0.5.0 and 0.6.0 store it
+	object, err := u.Archive.SealManifest(h)
+	if err := errors.Join(err, u.Archive.Store.Put(ctx, u.Archive.ManifestName(), object, false)); err != nil {
+		t.Fatal(err)
+	}
+	wantFork(w)
+	live(w, 1, 1)
+	w.Send(0, false) // after an upgrade
+	wantFork(w)
+	w.Newest()
+}
+
 func TestAbandonedBranchThatGrowsIsAForkAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
@@ -259,7 +287,7 @@ func TestAbandonedBranchThatGrowsIsAForkAgain(t *testing.T) {
 
 func TestFormatOfAForkedManifest(t *testing.T) {
 	var h archive.Manifest
-	if err := json.Unmarshal([]byte(`{"forked":true}`), &h); err != nil || !h.Forked {
+	if err := json.Unmarshal([]byte(`{"forked":true,"listed_from":"7.a"}`), &h); err != nil || !h.Forked || h.Listed.Counter != 7 {
 		t.Errorf("got %+v, %v", h, err)
 	}
 }

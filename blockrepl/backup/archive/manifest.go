@@ -34,6 +34,9 @@ type Manifest struct {
 	Abandonments Abandonments `json:"abandoned,omitempty"`
 	// Forked is set while a living master has stored another branch than that of Timelines. Epochs then exclude no branch.
 	Forked bool `json:"forked,omitempty"`
+	// Listed is the epoch from which Abandonments lists every branch that the volume has left, or zero. Release 0.5.0 listed
+	// none, so only the epochs exclude a branch that ends in an earlier epoch.
+	Listed record.Epoch `json:"listed_from,omitzero"`
 	// Fills lists the ranges of records that rollbacks and other bulk writes made, whose states are not consistent,
 	// ascending. Only the list of backups uses it, because a manifest of 0.4.0 lacks the field.
 	Fills []writers.Span `json:"fills,omitempty"`

@@ -101,7 +101,8 @@ func (u *Uploader) manifestFromNames(ctx context.Context) (*Manifest, error) {
 	}
 	h := &Manifest{Epochs: u.Journal.Epochs()}
 	if last := u.manifest; last != nil {
-		h.Abandonments, h.Forked, h.Fills, h.Rebuilt = last.Abandonments, last.Forked, last.Fills, last.Rebuilt
+		h.Abandonments, h.Forked, h.Listed = last.Abandonments, last.Forked, last.Listed
+		h.Fills, h.Rebuilt = last.Fills, last.Rebuilt
 	}
 	own := slices.DeleteFunc(slices.Clone(h.Living(segments)), func(p LogSegment) bool { return u.disowns(p.To) })
 	h.Timelines = timelinesOf(own, slices.DeleteFunc(bases, func(b BaseName) bool { return u.disowns(b.At) || h.Abandonments.Has(b.At) }))

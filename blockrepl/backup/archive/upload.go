@@ -248,6 +248,9 @@ func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
 
 func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 	h := u.manifest.clone()
+	if h.Listed.IsZero() && len(h.Epochs) > 0 { // before join replaces the epochs
+		h.Listed = h.Epochs[len(h.Epochs)-1].Epoch
+	}
 	if gap, err = u.join(ctx, h); err != nil {
 		return "", err
 	}
