@@ -65,7 +65,8 @@ type shelf struct {
 	all       []storedBase
 	old, kept []archive.BaseName // the bases of the volume's history that have expired, and the later ones
 	own       []archive.BaseName // the bases of snapshots
-	// stray has the bases outside the history. They restore no moment, so they never take the place of an older base.
+	// stray has the bases that are incomplete or outside the history. They restore no moment, so they never take the
+	// place of an older base.
 	stray []archive.BaseName
 	// newest is the last base to rely on. Chunks that were stored later stay, because an unfinished base may use them.
 	newest storedBase

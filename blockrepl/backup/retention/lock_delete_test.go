@@ -95,6 +95,23 @@ func TestDeletionThatArrivesAfterANewBaseIsReported(t *testing.T) {
 	})
 }
 
+// Bug: the base that a late deletion had hit took the place of the older one, from which its moments were still restored.
+func TestIncompleteBaseTakesNoPlaceOfAnOlderOne(t *testing.T) {
+	modeltest.InPrunable(t, func(t *testing.T, p *modeltest.Prunable) {
+		hit := p.Bases[1]
+		p.Must(nil, p.Memory.Delete(t.Context(), p.Archive.ChunkName(hit.Chunks[0].Sum)))
+		l, err := p.Archive.Lock(t.Context(), "b")
+		p.Must(nil, err)
+		keep := retention.Keep{Age: time.Second}
+		p.Must(retention.Prune(t.Context(), p.Archive, l, keep, time.Unix(0, hit.Time).Add(keep.Age)))
+		p.WantRestorable(hit.At.Seq)
+		p.Must(retention.Prune(t.Context(), p.Archive, l, keep, time.Now()))
+		if left, err := p.Archive.Bases(t.Context()); err != nil || left[0] != p.Bases[2].BaseName {
+			t.Errorf("got %v, %v; want that the incomplete base expires with the older one", left, err)
+		}
+	})
+}
+
 func TestLapseBeforeAPruningDoesNotStopIt(t *testing.T) {
 	modeltest.InPrunable(t, func(t *testing.T, p *modeltest.Prunable) {
 		l, err := p.Archive.Lock(t.Context(), "b")

@@ -100,8 +100,30 @@ func (p *pruning) shelveByNames(ctx context.Context, now time.Time) (_ *shelf, e
 	s.own, history = partition(namesOf(s.all), archive.BaseName.OfSnapshot)
 	s.stray, history = partition(history, func(b archive.BaseName) bool { return p.keep.abandoned.Has(b.At) })
 	s.old, s.kept = p.keep.split(history, now)
+	for len(s.old) > 0 { // only a complete base may take the place of the expired ones
+		if err := checkComplete(ctx, p.a, s.kept[0]); err == nil || archive.IsWithheld(err) {
+			break
+		} else if !archive.IsDamage(err) {
+			return nil, err
+		}
+		s.stray = append(s.stray, s.kept[0])
+		s.old, s.kept = p.keep.split(slices.Concat(s.old, s.kept[1:]), now)
+	}
 	s.old, s.kept, err = p.keep.keepBasesForAbandoned(ctx, p.a, s.old, s.kept, now)
 	return s, err
+}
+
+// checkComplete returns an error unless the store lists all objects of a base.
+func checkComplete(ctx context.Context, a *archive.Archive, name archive.BaseName) error {
+	b, err := a.Base(ctx, name)
+	if err != nil {
+		return err
+	}
+	present, err := a.RestorableChunks(ctx)
+	if err != nil {
+		return err
+	}
+	return present.Missing(ctx, a, b)
 }
 
 // doomed is an object that is to be deleted.

@@ -114,12 +114,14 @@ func TestPruningGoesOnWithoutALayersListOfObjects(t *testing.T) {
 	w, m := modeltest.FilledWorld(t, 10, 1<<20, false)
 	ctx, a := t.Context(), w.Up[0].Archive
 	w.Scatter(3, 1<<20)
+	w.NextBase(retention.Keep{}) // takes the place of the first base
+	w.Scatter(3, 1<<20)
 	b := w.NextBase(retention.Keep{})
 	plan, err := a.Plan(ctx, b.BaseName)
 	if err != nil {
 		t.Fatal(err)
 	}
-	delete(m.Objects, a.ChunkName(b.Layers[1].Objects))
+	delete(m.Objects, a.ChunkName(b.Layers[2].Objects))
 	garbage := a.ChunkName(archive.Sum{1})
 	m.Objects[garbage] = []byte("of no base")
 	w.Scatter(3, 1<<20)
@@ -128,7 +130,7 @@ func TestPruningGoesOnWithoutALayersListOfObjects(t *testing.T) {
 		t.Error("no chunk was deleted")
 	}
 	for _, sum := range plan.Chunks {
-		if sum != b.Layers[1].Objects && m.Objects[a.ChunkName(sum)] == nil {
+		if sum != b.Layers[2].Objects && m.Objects[a.ChunkName(sum)] == nil {
 			t.Errorf("object %s of a kept base was deleted", sum)
 		}
 	}
