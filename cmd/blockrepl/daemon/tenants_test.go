@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"os"
@@ -41,6 +42,18 @@ func TestClientOfAnEarlierBootIsReleased(t *testing.T) {
 			t.Errorf("released %+v", r)
 		}
 	})
+}
+
+func TestStoredClientOfABackupKeepsItsMoment(t *testing.T) {
+	var file tenantsFile
+	text, err := os.ReadFile("testdata/clients-v1-backup.json")
+	if err := errors.Join(err, json.Unmarshal(text, &file)); err != nil {
+		t.Fatal(err)
+	}
+	const want = "vol0?backup&at=21eea010-2fc8-6087-7ffc-f40b73d99806~17~42"
+	if c := file.Tenants[0]; boundName(c.Export, c) != want || !c.Reads {
+		t.Errorf("got %+v, want a reader of %s", c, want)
+	}
 }
 
 func TestUnreadableListOfClientsIsRefused(t *testing.T) {
