@@ -10,15 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: backup restore and backup drill, the page, and the CSI driver. Does: serves the requests about restores,
+// Comes from: backup restore, the page, and the CSI driver. Does: serves the requests about restores,
 // and says which backup a name means. Goes to: packages restorejob, restorer and terms.
 
 // serveRestore restores one volume, and streams one client.RestoreUpdate per line.
@@ -50,22 +48,6 @@ func (s *service) serveRestore(w http.ResponseWriter, r *http.Request) {
 		in.Failure = &keepAdvice(err).Body
 	}
 	operation.Answer(w, client.RestoreUpdate{Report: report, Failure: in.Failure})
-}
-
-func (s *service) drill(ctx context.Context, v *volume.Volume, q client.DrillRequest) (r client.DrillReport, err error) {
-	if !q.DryRun {
-		return s.restorer.Drill(ctx, v, q)
-	}
-	roster := v.State().Roster
-	if master := roster.Master(); master != s.host.Server.ID() && !master.IsZero() {
-		return r, &replica.ElsewhereError{Server: master}
-	}
-	status := s.host.Describe(ctx, v)
-	r, err = restorejob.PlanDrill(ctx, restorejob.OnHost(s.host)("", ""), &status, q)
-	if err != nil {
-		return r, keepAdvice(err)
-	}
-	return r, nil
 }
 
 func (s *service) startRestoreJob(ctx context.Context, q client.RestoreJobRequest) (client.RestoreJob, error) {

@@ -120,7 +120,7 @@ func (s *service) routes() []operation.Route {
 		Name:    "backup drill",
 		Pattern: "POST /v1/volumes/{name}/drills", Action: access.Restore, Changes: true, Forwardable: true, Lookup: operation.ConfirmedLookup,
 		Summary: "Restore the volume's backup into a temporary volume, and fail unless it passes the check.",
-		Handler: operation.OnVolume(s.drill),
+		Handler: operation.OnVolume(s.restorer.Drill),
 		Needs: operation.InBody(func(q *client.DrillRequest, n *operation.Needs) {
 			n.Right(access.Override, q.IgnoreSpace, q.NoMajority)
 		}),

@@ -36,7 +36,6 @@
 //	prepare.go  decides how to restore one volume, given what the cluster has now
 //	attended.go decides that for a sender who waits
 //	fill.go     carries either out; operations.go has its calls
-//	drill.go    the dry run of a drill
 //	options.go  the options that a restored volume gets
 //	losses.go   what to type first if servers are lost; pure
 package restorejob

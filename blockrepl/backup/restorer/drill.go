@@ -15,7 +15,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -55,7 +57,8 @@ type drill struct {
 }
 
 // Drill proves that v can be restored from its archive. A fault of the archive is returned in the report's
-// Failure; an error means that the drill could not run.
+// Failure; an error means that the drill could not run. A dry run takes the same steps up to the creation of the scratch
+// volume, but changes nothing.
 func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillRequest) (r client.DrillReport, err error) {
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
@@ -93,7 +96,7 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 	if failure, ok := errors.AsType[drillFailure](err); ok && ctx.Err() == nil {
 		d.report.Failure = failure.Error()
 		err = nil
-		v.Warn("restore drill failed", "err", failure)
+		v.Warn("restore drill failed", "dry_run", q.DryRun, "err", failure)
 	}
 	if left := d.cleanUp(ctx, d.scratch, d.report.Number); left != nil {
 		d.report.CleanupError = left.Error()
@@ -114,9 +117,13 @@ func (d *drill) run(ctx context.Context) error {
 	if err := d.awaitArchived(ctx, 0); err != nil { // a snapshot older than the first base is not restorable
 		return drillFailure{err}
 	}
-	snapshot, err := d.snapshot(ctx, client.SnapshotRequest{Name: d.name, KeepSeconds: int64(drillSnapshotKeep.Seconds())})
-	if err != nil {
+	snapshot, err := d.snapshot(ctx, client.SnapshotRequest{Name: d.name, KeepSeconds: int64(drillSnapshotKeep.Seconds()), DryRun: d.request.DryRun})
+	if err != nil && !d.meetsLeftover(err) {
 		return err
+	}
+	if d.request.DryRun {
+		snapshot.Seq = uint64(d.v.State().Committed)
+		snapshot.SizeBytes = d.v.State().Size
 	}
 	d.report.Number = snapshot.Seq
 	d.report.Time = snapshot.Time
@@ -125,7 +132,7 @@ func (d *drill) run(ctx context.Context) error {
 		return drillFailure{err}
 	}
 	scratch, err := d.restore(ctx, strconv.FormatUint(snapshot.Seq, 10))
-	if err != nil {
+	if err != nil || d.request.DryRun {
 		return err
 	}
 	if err := d.compare(ctx, scratch, snapshot); err != nil {
@@ -143,8 +150,13 @@ func (d *drill) runAsOf(ctx context.Context) error {
 	}
 	d.report.AsOf = d.request.AsOf
 	_, err := d.restore(ctx, "")
-	d.report.Passed = err == nil
+	d.report.Passed = err == nil && !d.request.DryRun
 	return err
+}
+
+// meetsLeftover reports whether a dry run has failed only because it has not removed what an earlier drill has left.
+func (d *drill) meetsLeftover(err error) bool {
+	return d.request.DryRun && operation.FailureOf(err).Body.Cause == client.CauseExists
 }
 
 // snapshot sends a snapshot request to the volume's master. It locates the master each time, because the master may
@@ -168,8 +180,16 @@ func (d *drill) restore(ctx context.Context, moment string) (*volume.Volume, err
 	o := volume.Options{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
 	o.Template.DataBytes = max(plan.DataBytes, d.v.DataBytes()) // the plan has only an estimate
 	o.NoMajority = d.request.NoMajority
-	if o, err = d.server.CreateVolume(ctx, o, d.request.IgnoreSpace); err != nil {
+	create := d.server.CreateVolume
+	if d.request.DryRun {
+		create = d.server.PlanVolume
+	}
+	if o, err = create(ctx, o, d.request.IgnoreSpace); err != nil && !d.meetsLeftover(err) {
 		return nil, fmt.Errorf("create the scratch volume: %w", err)
+	}
+	if d.request.DryRun {
+		d.report = client.DrillReport{AsOf: q.AsOf, Number: plan.Number, Time: plan.Time, SizeBytes: o.Size, Servers: roster.Strings(d.servers)}
+		return nil, nil
 	}
 	d.scratch = o.UUID
 	scratch := d.server.VolumeByID(d.scratch)
@@ -261,6 +281,9 @@ func (d *drill) removeLeftovers(ctx context.Context) error {
 // cleanUp deletes a scratch volume and the drill's snapshot if they exist, even after ctx has ended. If number is not
 // 0, it deletes the snapshot only if the snapshot has that record number.
 func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uint64) error {
+	if d.request.DryRun {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drillCleanupTimeout)
 	defer cancel()
 	var errs []error

@@ -93,6 +93,31 @@ func TestDrillPassesWhileClientsWrite(t *testing.T) {
 	})
 }
 
+// Bug: a dry run had checks of its own, and passed where the drill failed.
+func TestDryRunOfADrillGivesTheDrillsAnswer(t *testing.T) {
+	withArchivedVolume(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
+		op, name := c.Operator(0), client.DrillName(c.Vol(0).UUID().String())
+		both := func(failure string) {
+			t.Helper()
+			for _, dryRun := range []bool{true, false} {
+				r, err := op.Drill(t.Context(), "vol0", client.DrillRequest{DryRun: dryRun})
+				if err != nil || (r.Failure == "") != (failure == "") || !strings.Contains(r.Failure, failure) {
+					t.Errorf("dry run %t: got %+v, %v; want the failure %q", dryRun, r, err, failure)
+				}
+				if dryRun && failure == "" && scratch(c) == nil {
+					t.Error("the dry run has removed a volume")
+				}
+			}
+		}
+		c.Must(op.Snapshot(t.Context(), "vol0", client.SnapshotRequest{Name: name})) // as a crashed drill leaves them
+		c.Must(op.Create(t.Context(), name, client.CreateRequest{SizeBytes: 1 << 20}))
+		both("")
+		b.SetFaults(archivetest.Faults{Refuse: 100}, 0, 1)
+		c.Connect(0, "db").Write(0, []byte("more"))
+		both("not restorable")
+	})
+}
+
 func TestDrillReportsABadArchive(t *testing.T) {
 	for want, spoil := range map[string]func(*servertest.Cluster, *archivetest.Bucket){
 		"no such object": func(_ *servertest.Cluster, b *archivetest.Bucket) {

@@ -63,9 +63,6 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 	a.UUID = v.UUID
 	a.Passed = nil // the message about a forwarded command would break the progress line
 	master := atServer(a, v.Master, v.UUID)
-	if c.Bool("dry-run") {
-		return planDrill(c, master, v)
-	}
 	drill := func(ctx context.Context, volume string, q client.DrillRequest) (client.DrillReport, error) {
 		defer showProgress(c, master, client.DrillName(v.UUID))()
 		return a.Drill(ctx, volume, q)
@@ -83,22 +80,16 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 
 func drillRequest(c *cli.Context) client.DrillRequest {
 	asOf, _ := asOfTime(c) // archiveDrill has checked the flag
-	return client.DrillRequest{AsOf: asOf, IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority")}
-}
-
-// planDrill is the dry run of `backup drill`.
-func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) error {
-	q := drillRequest(c)
-	q.DryRun = true
-	var r client.DrillReport
-	return command(c, master.Drill, v.Name, q, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "%s would be restored into a scratch volume of %s on %s, and compared; its backup reaches record number %d, %s\n",
-			r.Volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "), r.Number, client.FormatTime(r.Time))
-	})
+	return client.DrillRequest{AsOf: asOf, IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 }
 
 func printDrill(w io.Writer, r *client.DrillReport) {
-	if !r.Passed {
+	if r.Failure != "" {
+		return
+	}
+	if !r.Passed { // a dry run
+		fmt.Fprintf(w, "%s would be restored into a scratch volume of %s on %s, and compared; its backup reaches record number %d, %s\n",
+			r.Volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "), r.Number, client.FormatTime(r.Time))
 		return
 	}
 	outcome := "matches byte for byte"
@@ -112,7 +103,7 @@ func printDrill(w io.Writer, r *client.DrillReport) {
 
 func drillExit(r *client.DrillReport) error {
 	switch {
-	case !r.Passed:
+	case r.Failure != "":
 		return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("backup drill: %s failed: %s", r.Volume, r.Failure),
 			Next: fmt.Sprintf("check the archive with `%v`, and the copies with `%v`", finding.Run("backup verify", r.Volume, "--read-data"), finding.Run("volume scrub", r.Volume))}
 	case r.CleanupError != "":

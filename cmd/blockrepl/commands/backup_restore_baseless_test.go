@@ -32,7 +32,7 @@ func TestVolumeWithoutABaseIsRestoredFromItsOrigin(t *testing.T) {
 			atCluster(t, func(old operator) {
 				o, source := restoredWithoutBase(old)
 				id := o.Servers[0].Volume("db").UUID().String()
-				o.do("backup drill db --dry-run", term.ExitRefused, "has no backup")
+				o.do("backup drill db --dry-run", term.ExitUnhealthy, "still not restorable")
 				o, _ = o.burnDown(1, "third")
 				o.bucket.SetFaults(archivetest.Faults{}, 0)
 				if !hasHead {

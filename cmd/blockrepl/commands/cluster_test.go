@@ -107,7 +107,7 @@ func TestDryRunsCheckAndChangeNothing(t *testing.T) {
 		o.do("volume create old 1MiB", 0, "")
 		o.do("volume remove old --yes", 0, "")
 		o.do("volume create two 1MiB --servers a,c", 0, "")
-		o.do("backup drill two --dry-run", term.ExitError, "has no volume") // its first backup is still to come
+		o.do("backup drill two --dry-run", 0, "would be restored") // it waits for the first backup, as a drill does
 		o.Connect(0, "db").Write(0, []byte("data"))
 		o.settle()
 		state := func() string {

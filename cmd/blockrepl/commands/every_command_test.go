@@ -235,7 +235,6 @@ func (x *examiner) examine(line string) {
 		defer x.checkPage("`" + line + "`")
 	}
 	switch {
-	case name == "backup drill" && plan.status != 0 && strings.Contains(real.stderr, "interrupted"): // it waits for the store
 	case real.status != plan.status:
 		x.T.Errorf("a dry run ends otherwise than the command\n%v\n%v", plan, real)
 	case asJSON:
