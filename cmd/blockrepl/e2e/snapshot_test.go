@@ -2,7 +2,10 @@ package e2e
 
 import (
 	"encoding/json"
+	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,15 +13,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// backup reads the changes between two snapshots into a layer above the older one, as docs/backup/archive.md does.
-const backup = `set -e; cd "$1"; uri=$2
-qemu-img create -q -f qcow2 -F raw -b "$uri" tuesday.qcow2
-nbdinfo --map=qemu:dirty-bitmap:monday "$uri" |
-	awk '$3 == 1 { for (end = $1 + $2; $1 < end; $1 += 2^26) printf "read %.0f %.0f\n", $1, end - $1 < 2^26 ? end - $1 : 2^26 }' |
-	tee ranges | qemu-io -C tuesday.qcow2 >reads
-qemu-img rebase -u -F raw -b monday.img tuesday.qcow2
-qemu-img convert -O raw tuesday.qcow2 restored.img
-cat ranges`
+// overlay returns the manual's commands for an incremental backup, without the line that sets their variables.
+func overlay(t *testing.T) string {
+	t.Helper()
+	lines := examples(t, section(t, "docs/backup/archive.md", "With your own tools"))[0]
+	return `cd "$1"; old=$2 new=tuesday uri=$3` + "\n" + strings.Join(lines[1:], "\n")
+}
 
 func TestOneCommandSnapshotsSeveralVolumes(t *testing.T) {
 	t.Parallel()
@@ -62,10 +62,15 @@ func TestBackupsAndClonesOfSnapshots(t *testing.T) {
 	monday := filepath.Join(dir, "monday.img")
 	tool(t, "nbdcopy", m.uri("at=monday"), monday)
 	tool(t, "cmp", monday, filepath.Join(dir, "in"))
-	read := tool(t, "sh", "-c", backup, "sh", dir, slaves[0].uri("at=tuesday"))
-	if want := "read 1048576 65536\nread 20971520 4096\nread 41943040 8388608\n"; read != want {
-		t.Errorf("the backup does %q, want %q", read, want)
+	if out, err := exec.Command("sh", "-c", overlay(t), "sh", dir, "sunday", m.uri("at=tuesday")).CombinedOutput(); err == nil {
+		t.Errorf("the backup succeeds without its older snapshot: %s", out)
 	}
+	out := tool(t, "sh", "-c", overlay(t), "sh", dir, "monday", slaves[0].uri("at=tuesday"))
+	read := regexp.MustCompile(`\d+ bytes at offset \d+`).FindAllString(out, -1)
+	if want := []string{"65536 bytes at offset 1048576", "4096 bytes at offset 20971520", "8388608 bytes at offset 41943040"}; !slices.Equal(read, want) {
+		t.Errorf("the backup reads %q, want %q", read, want)
+	}
+	tool(t, "qemu-img", "convert", "-O", "raw", filepath.Join(dir, "tuesday.qcow2"), filepath.Join(dir, "restored.img"))
 	tool(t, "nbdcopy", m.uri("at=tuesday"), filepath.Join(dir, "tuesday.img"))
 	tool(t, "cmp", filepath.Join(dir, "tuesday.img"), filepath.Join(dir, "restored.img"))
 
