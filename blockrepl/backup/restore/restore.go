@@ -409,7 +409,9 @@ func apply(to Sink, r *record.Record, size *int64) error {
 	case r.Kind != record.KindWrite:
 		return to.Zero(r.Offset, r.Length)
 	}
-	data, err := r.Payload(nil)
+	buf := record.Alloc(int(r.Length))
+	defer record.Free(buf)
+	data, err := r.Payload(buf)
 	if err != nil {
 		return err
 	}
