@@ -28,8 +28,11 @@ const (
 var errBadBatch = errors.New("malformed batch of a restore")
 
 // appendChange appends a write or a trim to a batch, which will wait for the network for about wait.
+//
+// Without a wait the data stays uncompressed, because the one goroutine that compresses would be the limit. For s2 even
+// the wait of the shortest payload is enough, because a socket may hold much less than a batch.
 func appendChange(b []byte, c image.Change, wait time.Duration) []byte {
-	codec, stored := record.PackUpTo(c.Data, max(record.CodecS2, record.CodecFor(wait, batchBytes)))
+	codec, stored := record.PackUpTo(c.Data, max(record.CodecFor(wait, 0), record.CodecFor(wait, batchBytes)))
 	le := binary.LittleEndian
 	b = le.AppendUint32(le.AppendUint64(le.AppendUint64(b, uint64(c.Off)), uint64(c.Len)), uint32(len(stored)))
 	b = append(append(b, byte(codec)), stored...)

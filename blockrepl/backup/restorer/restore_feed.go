@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -47,8 +46,8 @@ type feed struct {
 	// images began empty.
 	holds func(p []byte, off int64) bool
 	self  record.ServerID
-
-	linkWait atomic.Int64 // how long bytes wait for the link that has last carried a batch, as a time.Duration
+	// linkWait returns how long bytes wait for the busiest link to a member.
+	linkWait func() time.Duration
 
 	number   uint64
 	open     []byte        // the encoded changes of the next batch
@@ -109,7 +108,7 @@ func (f *feed) add(c image.Change) error {
 		}
 		c.Off += piece.Len
 		c.Len -= piece.Len
-		f.open = appendChange(f.open, piece, time.Duration(f.linkWait.Load()))
+		f.open = appendChange(f.open, piece, f.linkWait())
 		f.covered = record.Extent{Lo: min(f.covered.Lo, piece.Off), Hi: max(f.covered.Hi, c.Off)}
 		blocks := max(1, (int64(len(piece.Data))+image.BlockBytes-1)/image.BlockBytes)
 		f.room -= blocks * image.BlockBytes

@@ -35,12 +35,22 @@ func TestBatchKeepsItsBytes(t *testing.T) {
 	}
 }
 
+func TestCodecOfABatchFollowsTheLink(t *testing.T) {
+	c := image.Change{Kind: record.KindWrite, Len: 64 << 10, Data: bytes.Repeat([]byte("rows"), 16<<10)}
+	for wait, want := range map[time.Duration]record.Codec{0: record.CodecNone, time.Millisecond: record.CodecS2, 20 * time.Millisecond: record.CodecZstd} {
+		if got := record.Codec(appendChange(nil, c, wait)[changeHeader-1]); got != want {
+			t.Errorf("a wait of %v gives %v, want %v", wait, got, want)
+		}
+	}
+}
+
 // The draft lags behind the replay, so it may hold the bytes of a write that an earlier one is about to replace.
 func TestFeedSkipsOnlyWritesThatNoOtherPrecedes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		self, disk, sent := record.MustServerID("a"), make([]byte, compareMin), 0
 		f := &feed{ctx: t.Context(), self: self, servers: []record.ServerID{self}, enough: func([]record.ServerID) bool { return true }}
+		f.linkWait = func() time.Duration { return 0 }
 		f.send = func(_ context.Context, _ record.ServerID, encoded []byte) error {
 			b, err := decodeBatch(encoded)
 			time.Sleep(time.Duration(b.Number+1) * time.Millisecond)

@@ -184,10 +184,13 @@ func (r *restoration) newFeed(ctx context.Context, p *populate.Partial) *feed {
 			step = step.Within(batchTimeouts * r.server.Host().PeerTimeout)
 		}
 		_, err := step.Call(ctx, r.server.Relay, to, batch)
-		if to != f.self {
-			f.linkWait.Store(int64(r.server.Host().Links.Wait(to)))
-		}
 		return err
+	}
+	f.linkWait = func() (wait time.Duration) {
+		for _, id := range all {
+			wait = max(wait, r.server.Host().Links.Wait(id))
+		}
+		return wait
 	}
 	return f
 }
