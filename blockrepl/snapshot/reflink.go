@@ -13,6 +13,8 @@ import (
 //
 // Those are the blocks that a reflinked write replaces. The image gives them up anyway, so it gets no further extents.
 // They are still read, so that damage is repaired in time, and each record has a checksum.
+//
+// Rejected: deriving that checksum from those of the blocks. The record's is a CRC-32C, and theirs are xxh3 hashes.
 
 // loan is the part of the image that the journal may reflink during one call of Keep.
 type loan struct {
