@@ -308,10 +308,8 @@ func (s *Sim) healthy() bool {
 			return false
 		}
 	}
-	for _, c := range s.clients {
-		if len(c.pending) > 0 {
-			return false
-		}
+	if slices.ContainsFunc(s.clients, func(c *client) bool { return len(c.pending) > 0 }) {
+		return false
 	}
 	for _, n := range s.nodes {
 		v := n.rep.Status(n.now())

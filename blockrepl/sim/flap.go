@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -87,12 +88,7 @@ func (s *Sim) lacksNothing(n *node, v *replica.Status) bool {
 	if v.Changing || stored.Epoch != v.Config.Epoch || stored.Number != v.Config.Number || v.Durable <= v.Committed || n.slowTo > s.now || n.hungTo > s.now {
 		return false
 	}
-	for _, p := range v.Peers {
-		if p.InSync && p.Durable <= v.Committed {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(v.Peers, func(p replica.PeerStatus) bool { return p.InSync && p.Durable <= v.Committed })
 }
 
 // checkGracefulStop checks that a gracefully stopping slave has durably stored either its exclusion from the in-sync set, or a

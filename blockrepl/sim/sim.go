@@ -441,10 +441,5 @@ func index(id record.ServerID) int8 {
 }
 
 func inState(st *wire.State, id record.ServerID) bool {
-	for i := range st.InSync {
-		if st.InSync[i].ID == id {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(st.InSync, func(s roster.Server) bool { return s.ID == id })
 }

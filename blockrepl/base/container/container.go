@@ -2,7 +2,10 @@
 // such a file were copied into a volume as it is, no client could boot or mount the volume.
 package container
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // HeadBytes is how many bytes from the start of a file Recognize needs.
 const HeadBytes = 512
@@ -75,10 +78,8 @@ func Recognize(path string, head []byte) (Container, bool) {
 		}
 	}
 	text := strings.ToLower(strings.TrimLeft(string(head[:min(HeadBytes, len(head))]), byteOrderMark+" \t\r\n"))
-	for _, start := range webPages {
-		if strings.HasPrefix(text, start) {
-			return Container{Is: "a web page, such as a failed download leaves", Next: "download the disk again"}, true
-		}
+	if slices.ContainsFunc(webPages, func(start string) bool { return strings.HasPrefix(text, start) }) {
+		return Container{Is: "a web page, such as a failed download leaves", Next: "download the disk again"}, true
 	}
 	return Container{}, false
 }

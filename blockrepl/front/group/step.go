@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -208,10 +209,8 @@ func (a *Attempt) freeze(ctx context.Context, v *volume.Volume) (Outcome, error)
 	}
 	// Another command may have taken a snapshot of this name since the step "check". Fail then, because the step "take"
 	// would replace that snapshot.
-	for _, b := range v.PointInTime().Snapshots() {
-		if b.Name == a.Name {
-			return Outcome{}, transient(v.Name(), fmt.Errorf("another command has just taken snapshot %s", a.Name))
-		}
+	if slices.ContainsFunc(v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Name == a.Name }) {
+		return Outcome{}, transient(v.Name(), fmt.Errorf("another command has just taken snapshot %s", a.Name))
 	}
 	return Outcome{}, nil
 }

@@ -315,10 +315,8 @@ func (k *Rescuer) Obstacle(handle string) error {
 // leftover.MayGo must agree. If the copy's disk is lost, MayGo is ignored, because the copy has nothing left that the
 // volume could lack.
 func Judge(c leftover.Case, lost bool) (VolumeNeeds, error) {
-	for _, m := range c.Reports {
-		if m.Role == "master" && slices.Contains(m.InSync, c.Holder) {
-			return VolumeNeeds{}, errors.New("the master still counts the copy as in sync, and so relies on its data")
-		}
+	if slices.ContainsFunc(c.Reports, func(m leftover.Report) bool { return m.Role == "master" && slices.Contains(m.InSync, c.Holder) }) {
+		return VolumeNeeds{}, errors.New("the master still counts the copy as in sync, and so relies on its data")
 	}
 	m := c.Master()
 	switch hold := leftover.MayGo(c); {
