@@ -78,9 +78,9 @@ func ungated(f func()) error {
 }
 
 func (sh *descriptionStore) read() (Description, error) {
-	d, err := ask(sh.run, func() (*Description, error) {
+	d, err := Ask(sh.run, func() (*Description, error) {
 		if sh.lvm == nil {
-			return readSealed[Description](sh.host, sh.path+descriptionSuffix)
+			return ReadSealed[Description](sh.host, sh.path+descriptionSuffix)
 		}
 		lv, _ := lvm.Target(sh.path)
 		note, err := sh.lvm.Note(lv)
@@ -102,7 +102,7 @@ func (sh *descriptionStore) read() (Description, error) {
 
 // write durably replaces the description, or removes it if d is nil.
 func (sh *descriptionStore) write(d *Description) error {
-	_, err := ask(sh.run, func() (_ bool, err error) {
+	_, err := Ask(sh.run, func() (_ bool, err error) {
 		switch lv, _ := lvm.Target(sh.path); {
 		case sh.lvm != nil && d != nil:
 			return true, sh.lvm.SetNote(lv, datadir.CompactJSON(seal(d)))
@@ -114,7 +114,7 @@ func (sh *descriptionStore) write(d *Description) error {
 			return false, err
 		}
 		if d != nil {
-			return true, writeSealed(sh.host, sh.path+descriptionSuffix, d)
+			return true, WriteSealed(sh.host, sh.path+descriptionSuffix, d)
 		}
 		return true, removeAll(sh.host, sh.path+descriptionSuffix, sh.path+descriptionSuffix+atomicfile.TempSuffix)
 	})

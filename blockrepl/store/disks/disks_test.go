@@ -266,7 +266,7 @@ func TestReplacedDiskReturnsUnderAnotherName(t *testing.T) {
 
 		left := filepath.Join(imageDirOf(returned.Path, first.ID), "w-00000000002a.img")
 		must(t, os.WriteFile(left, nil, 0o600))
-		must(t, writeSealed(o.Host, filepath.Join(returned.Path, labelName), label{o.Cluster, "b", "d7", first.ID}))
+		must(t, WriteSealed(o.Host, filepath.Join(returned.Path, labelName), label{o.Cluster, "b", "d7", first.ID}))
 		must(t, os.WriteFile(filepath.Join(returned.Path, adoptName), nil, 0o600))
 		list = append(list, returned)
 		must(t, s.Configure(list))
@@ -284,7 +284,7 @@ func TestReplacedDiskReturnsUnderAnotherName(t *testing.T) {
 			}
 		}
 		check("after the reload")
-		if file, err := readSealed[disksFile](o.Host, disksPath(o.DataDir)); err != nil || len(file.Disks[0].Former) > 0 {
+		if file, err := ReadSealed[disksFile](o.Host, disksPath(o.DataDir)); err != nil || len(file.Disks[0].Former) > 0 {
 			t.Errorf("the file has %+v, %v", file, err)
 		}
 
@@ -309,7 +309,7 @@ func TestMissingDiskIsNotAdoptedUnderASecondName(t *testing.T) {
 		s.Close()
 		second := Config{Name: "d2", Path: filepath.Join(t.TempDir(), "d2")}
 		must(t, os.Rename(first.Path, second.Path))
-		must(t, writeSealed(o.Host, filepath.Join(second.Path, labelName), label{o.Cluster, "b", "d7", first.ID}))
+		must(t, WriteSealed(o.Host, filepath.Join(second.Path, labelName), label{o.Cluster, "b", "d7", first.ID}))
 		must(t, os.WriteFile(filepath.Join(second.Path, adoptName), nil, 0o600))
 
 		both := append(slices.Clone(list), second)
@@ -342,7 +342,7 @@ func TestTwoEntriesWithOneIDAreSettled(t *testing.T) {
 			second := Config{Name: "d2", Path: filepath.Join(t.TempDir(), "d2")}
 			must(t, os.Rename(list[0].Path, second.Path))
 			must(t, os.Mkdir(list[0].Path, 0o700))
-			must(t, writeSealed(o.Host, filepath.Join(second.Path, labelName), label{o.Cluster, o.Server, "d2", entries[0].ID}))
+			must(t, WriteSealed(o.Host, filepath.Join(second.Path, labelName), label{o.Cluster, o.Server, "d2", entries[0].ID}))
 			entries = append(entries, diskEntry{Name: "d2", ID: entries[0].ID, Place: second.Path})
 			if !missingFirst {
 				slices.Reverse(entries)

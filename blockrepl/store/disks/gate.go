@@ -111,9 +111,9 @@ func (g *gate) Try(f func()) error {
 	return errBusy
 }
 
-// ask calls f through run, such as gate.Run or gate.Try, and returns f's results. If run gives up on f, ask returns
+// Ask calls f through run, such as gate.Run or gate.Try, and returns f's results. If run gives up on f, Ask returns
 // run's error.
-func ask[T any](run func(func()) error, f func() (T, error)) (T, error) {
+func Ask[T any](run func(func()) error, f func() (T, error)) (T, error) {
 	var answer, none T
 	var err error
 	if why := run(func() { answer, err = f() }); why != nil {

@@ -75,13 +75,14 @@ func seal[T any](content T) sealed[T] {
 	return sealed[T]{formatVersion, content, datadir.SumOfJSON(content)}
 }
 
-func writeSealed[T any](files datadir.Files, path string, content T) error {
+// WriteSealed durably stores content as JSON with a version and a checksum, like a disk's label.
+func WriteSealed[T any](files datadir.Files, path string, content T) error {
 	return datadir.WriteJSON(files, path, seal(content))
 }
 
-// readSealed reads a JSON file that writeSealed wrote, and verifies its checksum. It returns nil if there is no such
+// ReadSealed reads a JSON file that WriteSealed wrote, and verifies its checksum. It returns nil if there is no such
 // file.
-func readSealed[T any](files datadir.Files, path string) (*T, error) {
+func ReadSealed[T any](files datadir.Files, path string) (*T, error) {
 	b, err := logfile.Read(files, path, 0, fileMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -107,7 +108,7 @@ func unseal[T any](b []byte, path string) (*T, error) {
 func disksPath(data string) string { return filepath.Join(data, "disks") }
 
 func readDiskEntries(files datadir.Files, data string) ([]diskEntry, error) {
-	m, err := readSealed[disksFile](files, disksPath(data))
+	m, err := ReadSealed[disksFile](files, disksPath(data))
 	if errors.Is(err, errDamaged) {
 		err = fmt.Errorf("%w: mount all disks, then delete that file; the server reads their labels again", err)
 	}
@@ -165,7 +166,7 @@ func readDiskDir(files datadir.Files, dir string) (s dirContent, err error) {
 	} else if err != nil {
 		return s, err
 	}
-	s.label, err = readSealed[label](files, filepath.Join(dir, labelName))
+	s.label, err = ReadSealed[label](files, filepath.Join(dir, labelName))
 	if errors.Is(err, errDamaged) || s.label != nil && !validID.MatchString(s.label.ID) {
 		s.label = nil
 		s.damaged = true

@@ -166,7 +166,7 @@ func (s *Set) Allocated(handle string) (bytes int64, ok bool) {
 		return 0, false
 	}
 	path := s.pathOf(d, l)
-	bytes, err := ask(g.Try, func() (int64, error) {
+	bytes, err := Ask(g.Try, func() (int64, error) {
 		if lv, ok := lvm.Target(path); ok && d.lvm != nil {
 			return d.lvm.Allocated(lv)
 		}
@@ -382,7 +382,7 @@ func (s *Set) Shares(handle string) bool {
 		return d != nil
 	}
 	path := s.pathOf(d, l)
-	shares, _ := ask(g.Run, func() (bool, error) { return image.CanReflink(path, filepath.Dir(path)) == nil, nil })
+	shares, _ := Ask(g.Run, func() (bool, error) { return image.CanReflink(path, filepath.Dir(path)) == nil, nil })
 	return shares
 }
 
@@ -402,6 +402,6 @@ func (s *Set) ThinCopy(from, handle string) error {
 	case d == nil:
 		return s.o.LVM.ThinCopy(from, handle)
 	}
-	_, err := ask(g.Run, func() (bool, error) { return true, d.lvm.ThinCopy(from, handle) })
+	_, err := Ask(g.Run, func() (bool, error) { return true, d.lvm.ThinCopy(from, handle) })
 	return err
 }

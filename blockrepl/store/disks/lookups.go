@@ -34,7 +34,7 @@ type lookup struct {
 // Look returns the results of f, or an error after patience. f uses path, and must be safe to finish late, because it may
 // outlive Look. While such a call is overdue, Look fails at once, so that calls do not pile up on a hung disk.
 func Look[T any](l *Lookups, path string, patience time.Duration, f func() (T, error)) (T, error) {
-	return ask(func(call func()) error {
+	return Ask(func(call func()) error {
 		if key := (lookup{path, patience}); l.isOverdue(key) || !l.await(key, call) {
 			return fmt.Errorf("the disk of %s has not answered for %v", path, patience)
 		}

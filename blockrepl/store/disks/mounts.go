@@ -137,7 +137,7 @@ func (s *Set) barePath() string { return filepath.Join(s.o.DataDir, "bare-disks"
 // readBare returns the ids of the disks that had no file system of their own when they last worked. It returns nil if
 // DATA/bare-disks is unreadable, because only advice to the operator depends on the file.
 func (s *Set) readBare() []string {
-	if m, _ := readSealed[bareDisksFile](s.o.Host, s.barePath()); m != nil {
+	if m, _ := ReadSealed[bareDisksFile](s.o.Host, s.barePath()); m != nil {
 		return m.IDs
 	}
 	return nil
@@ -163,7 +163,7 @@ func (s *Set) noteMount(d *disk, c *Config, fileSystem uint64) {
 	if slices.Equal(was, now) {
 		return
 	}
-	if err := writeSealed(s.o.Host, s.barePath(), bareDisksFile{now}); err != nil {
+	if err := WriteSealed(s.o.Host, s.barePath(), bareDisksFile{now}); err != nil {
 		s.o.Logger.Warn("the list of disks without a file system of their own is not saved, because the data directory could not be written", "err", err)
 	}
 }

@@ -91,7 +91,7 @@ func TestMountPointsAndLabeledDirectoriesAreDiscovered(t *testing.T) {
 		for _, name := range []string{"bare", "labeled", "mounted"} {
 			must(t, os.Mkdir(filepath.Join(root, name), 0o700))
 		}
-		must(t, writeSealed(o.Host, filepath.Join(root, "labeled", labelName), label{"lab", "b", "nvme1", "0123456789ab"}))
+		must(t, WriteSealed(o.Host, filepath.Join(root, "labeled", labelName), label{"lab", "b", "nvme1", "0123456789ab"}))
 		var got []string
 		found, err := Discover(mountedAt{o.Host, filepath.Join(root, "mounted")}, root)
 		must(t, err)

@@ -47,7 +47,7 @@ func (s *Set) OldImages() (list []OldImage) {
 		old.Path = l.target
 		if d != nil && d.lvm == nil {
 			path := s.pathOf(d, l)
-			_, err := ask(g.Try, func() (length int64, err error) {
+			_, err := Ask(g.Try, func() (length int64, err error) {
 				length, _, err = s.o.Host.Stat(path)
 				return length, err
 			})
@@ -80,9 +80,9 @@ func (s *Set) ReadUnused(handle string, off, n int64) ([]byte, error) {
 	case d == nil:
 		return s.readFile(handle, off, n)
 	case l.thin:
-		return ask(g.Run, func() ([]byte, error) { return readThin(d.lvm, handle, off, n) })
+		return Ask(g.Run, func() ([]byte, error) { return readThin(d.lvm, handle, off, n) })
 	}
-	return ask(g.Run, func() ([]byte, error) { return s.readFile(s.pathOf(d, l), off, n) })
+	return Ask(g.Run, func() ([]byte, error) { return s.readFile(s.pathOf(d, l), off, n) })
 }
 
 func (s *Set) readFile(path string, off, n int64) ([]byte, error) {

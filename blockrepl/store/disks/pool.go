@@ -161,7 +161,7 @@ func (s *Set) checkPoolID(d *disk, pool thinPool) error {
 // readPools returns the thin pools' UUIDs by disk id, from DATA/pools. It returns nil if the file cannot be read; a
 // pool is then identified only by the names of its logical volumes.
 func (s *Set) readPools() map[string]string {
-	if m, _ := readSealed[poolsFile](s.o.Host, s.poolsPath()); m != nil {
+	if m, _ := ReadSealed[poolsFile](s.o.Host, s.poolsPath()); m != nil {
 		return m.UUIDs
 	}
 	return nil
@@ -181,5 +181,5 @@ func (s *Set) rememberPool(id, uuid string) error {
 	if maps.Equal(was, now) {
 		return nil
 	}
-	return writeSealed(s.o.Host, s.poolsPath(), poolsFile{now})
+	return WriteSealed(s.o.Host, s.poolsPath(), poolsFile{now})
 }

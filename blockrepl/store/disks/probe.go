@@ -280,7 +280,7 @@ func (s *Set) writeLabel(want label, dir string, others map[string]string) (verd
 		err = s.o.Host.MkdirAll(imageDirOf(dir, v.id))
 	}
 	if err == nil {
-		err = writeSealed(s.o.Host, filepath.Join(dir, labelName), want)
+		err = WriteSealed(s.o.Host, filepath.Join(dir, labelName), want)
 	}
 	return v, err
 }

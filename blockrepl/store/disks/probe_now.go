@@ -86,7 +86,7 @@ func (s *Set) probeImage(handle string) error {
 	case d == nil:
 		return s.probeUnlisted(handle)
 	}
-	_, err := ask(g.Run, func() (struct{}, error) {
+	_, err := Ask(g.Run, func() (struct{}, error) {
 		if now, _ := s.current(d); d.lvm != nil {
 			return struct{}{}, probeThin(d.lvm, now.Pool, l.target)
 		}

@@ -236,7 +236,7 @@ func (s *Set) remember(list []*disk, was []diskEntry) error {
 }
 
 func (s *Set) write(list []diskEntry) error {
-	return s.o.DrawOnReserve(func() error { return writeSealed(s.o.Host, disksPath(s.o.DataDir), disksFile{list}) })
+	return s.o.DrawOnReserve(func() error { return WriteSealed(s.o.Host, disksPath(s.o.DataDir), disksFile{list}) })
 }
 
 func (s *Set) entriesOf(list []*disk) (all []diskEntry) {
@@ -443,7 +443,7 @@ func (s *Set) current(d *disk) (Disk, *gate) {
 func (s *Set) measure(d *disk) Disk {
 	now, g := s.current(d)
 	c := now.Config
-	if space, err := ask(g.Try, func() (Space, error) { return s.spaceOf(d, &c) }); err == nil {
+	if space, err := Ask(g.Try, func() (Space, error) { return s.spaceOf(d, &c) }); err == nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		d.Space = space

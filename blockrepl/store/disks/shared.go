@@ -15,7 +15,7 @@ func (s *Set) Shared(handle string) float64 {
 		return 0
 	}
 	path := s.pathOf(d, l)
-	fraction, _ := ask(g.Try, func() (float64, error) { return image.SharedOf(path), nil })
+	fraction, _ := Ask(g.Try, func() (float64, error) { return image.SharedOf(path), nil })
 	return fraction
 }
 
@@ -28,7 +28,7 @@ func (s *Set) Reflinking() (names []string) {
 		}
 		now, g := s.current(d)
 		dir := imageDirOf(now.Path, s.idOf(d))
-		if can, _ := ask(g.Run, func() (bool, error) { return reflinksIn(dir), nil }); can {
+		if can, _ := Ask(g.Run, func() (bool, error) { return reflinksIn(dir), nil }); can {
 			names = append(names, now.Name)
 		}
 	}

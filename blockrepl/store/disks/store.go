@@ -84,7 +84,7 @@ func (s *Set) RunOn(id string, f func(Config) error) error {
 		return at.Err
 	}
 	now, _ := s.current(d)
-	_, err := ask(g.Run, func() (bool, error) { return true, f(now.Config) })
+	_, err := Ask(g.Run, func() (bool, error) { return true, f(now.Config) })
 	return err
 }
 
@@ -146,16 +146,6 @@ func ProbeDir(files datadir.Files, dir string) error {
 		return fmt.Errorf("probe %s: %w", dir, err)
 	}
 	return nil
-}
-
-// WriteSealed durably stores content as JSON with a version and a checksum, like a disk's label.
-func WriteSealed[T any](files datadir.Files, path string, content T) error {
-	return writeSealed(files, path, content)
-}
-
-// ReadSealed reads the file that WriteSealed wrote. It returns nil if there is no such file.
-func ReadSealed[T any](files datadir.Files, path string) (*T, error) {
-	return readSealed[T](files, path)
 }
 
 // Gate runs calls to a disk, and releases their callers once it is shut.

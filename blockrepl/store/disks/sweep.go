@@ -181,7 +181,7 @@ func (s *Set) sweep(d *disk) {
 		}
 		path := s.pathOf(d, l)
 		err := s.delete(handle, func() error {
-			_, err := ask(g.Run, func() (bool, error) { return true, s.remove(d, handle, path) })
+			_, err := Ask(g.Run, func() (bool, error) { return true, s.remove(d, handle, path) })
 			return err
 		})
 		if err != nil && g.Err() == nil {

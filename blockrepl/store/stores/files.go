@@ -15,18 +15,8 @@ type gatedFiles struct {
 	dir   string // the store's directory
 }
 
-// call returns the results of f, or the gate's error if that is shut first.
-func call[T any](g disks.Gate, f func() (T, error)) (none T, _ error) {
-	var result T
-	var err error
-	if why := g.Run(func() { result, err = f() }); why != nil {
-		return none, why
-	}
-	return result, err
-}
-
 func do(g disks.Gate, f func() error) error {
-	_, err := call(g, func() (bool, error) { return true, f() })
+	_, err := disks.Ask(g.Run, func() (bool, error) { return true, f() })
 	return err
 }
 
@@ -92,11 +82,11 @@ func (f gatedFiles) SyncDir(dir string) error {
 }
 
 func (f gatedFiles) List(dir string) ([]string, error) {
-	return call(f.gate, func() ([]string, error) { return f.files.List(dir) })
+	return disks.Ask(f.gate.Run, func() ([]string, error) { return f.files.List(dir) })
 }
 
 func (f gatedFiles) Free(path string) (int64, error) {
-	return call(f.gate, func() (int64, error) { return f.files.Free(path) })
+	return disks.Ask(f.gate.Run, func() (int64, error) { return f.files.Free(path) })
 }
 
 // gatedFile gives each call a buffer of its own, because an abandoned call may outlive its caller's.
@@ -107,13 +97,13 @@ type gatedFile struct {
 
 func (f gatedFile) ReadAt(p []byte, off int64) (int, error) {
 	own := make([]byte, len(p))
-	n, err := call(f.gate, func() (int, error) { return f.file.ReadAt(own, off) })
+	n, err := disks.Ask(f.gate.Run, func() (int, error) { return f.file.ReadAt(own, off) })
 	return copy(p, own[:n]), err
 }
 
 func (f gatedFile) WriteAt(p []byte, off int64) (int, error) {
 	own := bytes.Clone(p)
-	return call(f.gate, func() (int, error) { return f.file.WriteAt(own, off) })
+	return disks.Ask(f.gate.Run, func() (int, error) { return f.file.WriteAt(own, off) })
 }
 
 func (f gatedFile) Sync() error { return do(f.gate, f.file.Sync) }
