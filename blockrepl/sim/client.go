@@ -45,7 +45,6 @@ type request struct {
 	floors   []record.Seq // For a read, floors has for each timeline the highest sequence number of the writes answered before the read began.
 	before   []int64      // For a read, before has for each sector the start time of the newest write answered before the read began.
 	value    []uint64     // reads: the result
-	mixed    int
 }
 
 func (q *request) changes() bool { return q.kind <= reqTrim }
@@ -383,7 +382,6 @@ func (s *Sim) dropConns(n *node) {
 // read serves a client's read at once if the real server could. Otherwise it queues the read until the state machine
 // grants the next round of reads.
 func (n *node) read(q *request) {
-	q.mixed = n.mixed
 	if q.kind == reqStale {
 		if n.stale {
 			n.see(q)

@@ -112,7 +112,6 @@ type Conn struct {
 	forgotten bool        // its door has reported that the client has left; guarded by clients.mu
 	committed atomic.Bool // one of its changes has committed as a record
 	since     time.Time
-	opened    replica.Time
 
 	handshake   writers.Handshake
 	connected   replica.Time // when Connect returned

@@ -84,7 +84,7 @@ func (v *Volume) connect(ctx context.Context, info ClientInfo) (_ *Conn, holder 
 		return nil, "", err
 	}
 	info.Export = cmp.Or(info.Export, v.Name())
-	c := &Conn{v: v, info: info, since: v.host.Wall(), opened: v.host.Clock(), gone: make(chan struct{}), readOnly: readOnly}
+	c := &Conn{v: v, info: info, since: v.host.Wall(), gone: make(chan struct{}), readOnly: readOnly}
 	if !v.clients.add(c) {
 		return nil, "", v.closed()
 	}

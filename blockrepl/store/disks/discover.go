@@ -12,9 +12,8 @@ import (
 
 // Candidate is a directory that could be one of a server's disks.
 type Candidate struct {
-	Path       string
-	TotalBytes int64
-	Empty      bool // it holds nothing but what mkfs has made
+	Path  string
+	Empty bool // it holds nothing but what mkfs has made
 	// Cluster, Server and Name come from the disk's label file. They are "" if no server has used the directory.
 	Cluster, Server, Name string
 }
@@ -55,7 +54,7 @@ func CandidateAt(host Host, dir string) *Candidate {
 	if err != nil {
 		return nil
 	}
-	c := &Candidate{Path: dir, TotalBytes: space.TotalBytes}
+	c := &Candidate{Path: dir}
 	seen, err := readDiskDir(host, dir) // an unreadable directory may still be a mount point
 	c.Empty = err == nil && !slices.ContainsFunc(seen.names, func(name string) bool { return name != "lost+found" && name != markerName })
 	if seen.label != nil {
