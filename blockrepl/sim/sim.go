@@ -272,9 +272,6 @@ func (s *Sim) Run() (broken *Failure) {
 	return s.failure
 }
 
-// Events is how many events were played.
-func (s *Sim) Events() int { return s.events }
-
 // at schedules ev to happen d nanoseconds of virtual time from now.
 func (s *Sim) at(d int64, ev event) {
 	s.ord++
