@@ -66,6 +66,9 @@ func planReading(ctx context.Context, s *server.Server, name, at string, asOf ti
 	if err != nil {
 		return nil, err
 	}
+	if h := plan.from.Manifest; plan.ofClone == nil && plan.Difference(h) != nil {
+		return nil, errDiffers(plan.Doubt(h), plan.from.Volume, q)
+	}
 	r := &Reading{Plan: plan.Plan, Snapshot: plan.snapshot, Remarks: report.Remarks, planned: plan}
 	if report.Unfinished != "" {
 		r.Remarks = append(r.Remarks, report.Unfinished)

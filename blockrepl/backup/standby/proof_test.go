@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/restorer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/report/wording"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -224,9 +225,13 @@ func TestProofMendsAnImageWithoutChecksumsAndNamesTheWrongMoments(t *testing.T) 
 			if got := plan.Doubt(plan.Manifest); (got != "") != want {
 				t.Errorf("a restore to number %d warns %q", upto, got)
 			}
+			advice := fmt.Sprintf("blockrepl backup restore NEW --source %s --at %d --accept-loss", plan.Manifest.Volume, upto)
+			_, err = restorer.PlanReading(w.t.Context(), a.Servers[0], "db", fmt.Sprint(upto), time.Time{})
+			if (err != nil) != want || want && !strings.Contains(err.Error(), advice) {
+				t.Errorf("opening the backup at number %d: got %v", upto, err)
+			}
 			for _, accepts := range []bool{false, true} {
 				_, err := a.operator().PlanRestore(w.t.Context(), "back", client.FromArchiveRequest{Volume: "db", To: fmt.Sprint(upto), AcceptLoss: accepts})
-				advice := fmt.Sprintf("blockrepl backup restore NEW --source %s --at %d --accept-loss", plan.Manifest.Volume, upto)
 				if refused := err != nil && strings.Contains(err.Error(), advice); refused != (want && !accepts) || err != nil && !refused {
 					t.Errorf("a restore to number %d that accepts a loss: %v; got %v", upto, accepts, err)
 				}
