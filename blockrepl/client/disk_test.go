@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -425,11 +426,7 @@ func TestFailedOpenNamesItsCause(t *testing.T) {
 	held, unknown := newDoor(t, newStore()), newDoor(t, newStore())
 	held.refuse = func(string) (bool, error) { return true, nil }
 	unknown.refuse = func(string) (bool, error) { return false, nbd.ErrUnknownExport }
-	none, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	none.Close()
+	none := porttest.Reserve(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if _, err := client.Open(ctx, "vol0", held.addr); !errors.Is(err, client.ErrHeld) {
@@ -440,7 +437,7 @@ func TestFailedOpenNamesItsCause(t *testing.T) {
 	}
 	ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	if _, err := client.Open(ctx, "vol0", client.Addr(none.Addr().String())); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := client.Open(ctx, "vol0", client.Addr(none)); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("no server: %v", err)
 	}
 	if _, err := client.Open(ctx, "vol0?takeover", held.addr); err == nil || !strings.Contains(err.Error(), "no volume's name") {

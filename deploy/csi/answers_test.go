@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
@@ -166,13 +167,12 @@ func TestKnownNameWithOtherParametersAlreadyExists(t *testing.T) {
 func TestAbsentServersShowInHealthCodesAndProbes(t *testing.T) {
 	t.Parallel()
 	r := startRig(t, "abc", 5*time.Second)
-	ln := must(net.Listen("tcp", "127.0.0.1:0"))(t)
-	ln.Close()
-	d := r.startController("c", "--volume-condition", "--probes", ln.Addr().String())
+	probes := porttest.Reserve(t)
+	d := r.startController("c", "--volume-condition", "--probes", probes)
 	probe := func(path string, want int) {
 		t.Helper()
 		await(t, "the probe answers", func() error {
-			resp, err := http.Get("http://" + ln.Addr().String() + path)
+			resp, err := http.Get("http://" + probes + path)
 			if err != nil {
 				return err
 			}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
@@ -177,13 +177,10 @@ func (r *rig) start(parent, ids string, peerTimeout time.Duration, disks ...stri
 	r.dir, r.servers = must(os.MkdirTemp(parent, "csi"))(t), map[string]*process{} // short, for unix sockets
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
 	var members bytes.Buffer
-	var reserved []net.Listener
 	for _, id := range ids {
-		ln := must(net.Listen("tcp", "127.0.0.1:0"))(t)
-		reserved = append(reserved, ln)
-		fmt.Fprintf(&members, "[[server]]\nid = \"%c\"\naddr = %q\n", id, ln.Addr())
+		fmt.Fprintf(&members, "[[server]]\nid = \"%c\"\naddr = %q\n", id, porttest.Reserve(t))
 	}
-	for i, id := range strings.Split(ids, "") {
+	for id := range strings.SplitSeq(ids, "") {
 		conf, tables := r.path(id+".toml"), members.String()+r.tables
 		for _, disk := range disks {
 			check(t, os.Mkdir(r.path(id+"-"+disk), 0o700))
@@ -200,7 +197,6 @@ func (r *rig) start(parent, ids string, peerTimeout time.Duration, disks ...stri
 			peer_timeout = "%[4]v"
 			%[5]s`, id, r.path(id), id == "d", peerTimeout, tables, r.cluster), 0o600))
 		r.servers[id] = newProcess(t, r.path(id+".log"), must(program())(t), "serve", "--config", conf)
-		reserved[i].Close()
 	}
 	for _, p := range r.servers {
 		p.start()

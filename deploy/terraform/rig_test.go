@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 )
@@ -98,11 +98,10 @@ func (r *rig) certify(holder ...string) {
 func (r *rig) configureServers(ids ...string) {
 	var members string
 	for _, id := range ids {
-		ln := must(net.Listen("tcp", "127.0.0.1:0"))(r.t)
-		defer ln.Close()
-		members += fmt.Sprintf("[[server]]\nid = %q\naddr = %q\n", id, ln.Addr())
+		addr := porttest.Reserve(r.t)
+		members += fmt.Sprintf("[[server]]\nid = %q\naddr = %q\n", id, addr)
 		if id == "a" {
-			r.host = ln.Addr().String()
+			r.host = addr
 		}
 	}
 	for _, id := range ids {

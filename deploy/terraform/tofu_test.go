@@ -3,12 +3,12 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"os"
 	"reflect"
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/hashicorp/terraform-plugin-framework/resource"
 	"github.com/hashicorp/terraform-plugin-framework/tfsdk"
@@ -195,9 +195,8 @@ func TestLostSnapshotIsReplaced(t *testing.T) {
 func TestDeadHostIsPassedOver(t *testing.T) {
 	r := startRig(t)
 	t.Setenv("HOME", r.dir)
-	dead := must(net.Listen("tcp", "127.0.0.1:0"))(t)
-	dead.Close()
-	c := must(connect(t.Context(), object{"hosts": []any{dead.Addr().String(), r.host}, "certificates": "~/certs/admin-eve"}))(t)
+	dead := porttest.Reserve(t)
+	c := must(connect(t.Context(), object{"hosts": []any{dead, r.host}, "certificates": "~/certs/admin-eve"}))(t)
 	defer c.Close()
 	r.equal(r.host, c.Addr())
 }

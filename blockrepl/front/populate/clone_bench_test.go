@@ -5,13 +5,13 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -70,12 +70,7 @@ func benchCluster(b *testing.B) *servertest.Cluster {
 	b.Cleanup(func() { os.RemoveAll(dir) })
 	c := &servertest.Cluster{}
 	for i := range *benchServers {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			b.Fatal(err)
-		}
-		c.Addrs = append(c.Addrs, server.ServerAddr{ID: record.MustServerID(string(rune('a' + i))), Addr: l.Addr().String()})
-		l.Close()
+		c.Addrs = append(c.Addrs, server.ServerAddr{ID: record.MustServerID(string(rune('a' + i))), Addr: porttest.Reserve(b)})
 	}
 	for _, a := range c.Addrs {
 		s, err := server.NewServer(server.Options{Cluster: "bench", ID: a.ID, DataDir: filepath.Join(dir, a.ID.String()), Peers: a.Addr, Servers: c.Addrs, PeerTimeout: 10 * time.Second})

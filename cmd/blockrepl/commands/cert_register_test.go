@@ -2,13 +2,13 @@ package commands
 
 import (
 	"fmt"
-	"net"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
@@ -44,16 +44,6 @@ func (c *certified) as(holder string) string {
 func (c *certified) create(flags string, want ...string) {
 	c.t.Helper()
 	c.typed("cert create --dir "+c.pki+" "+flags, term.ExitOK, want...)
-}
-
-// freeAddr returns an address on loopback that nothing listens on.
-func (c *certified) freeAddr() string {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	defer ln.Close()
-	return ln.Addr().String()
 }
 
 func TestClusterListsAndRecordsEachCertificateOnce(t *testing.T) {
@@ -108,7 +98,7 @@ func TestClientOfALimitedDoorIsListed(t *testing.T) {
 	runUntil(t, "healthy", "volume", "list", "--admin", c.servers["a"].admin)
 	w := &reloadable{t: t, dir: t.TempDir()}
 	own := cert.ServerRequest("w", "127.0.0.1")
-	own.Limit, own.Addr = cert.Limit{Patterns: []string{"vol*"}}, c.freeAddr()
+	own.Limit, own.Addr = cert.Limit{Patterns: []string{"vol*"}}, porttest.Reserve(t)
 	c.issue(filepath.Join(w.dir, "pki"), own, authority.Validity)
 	certFile, key, ca := cert.ServerFiles(filepath.Join(w.dir, "pki"))
 	files := fmt.Sprintf("cert = %q\nkey = %q\nca = %q\n", certFile, key, ca)

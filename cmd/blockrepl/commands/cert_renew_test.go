@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
@@ -38,12 +38,7 @@ func newCertified(t *testing.T, ids string, valid time.Duration) *certified {
 	c := &certified{t, cmdtest.PKI(t, "lab", "client-db1", "admin-eve"), map[string]*reloadable{}, map[string]string{}, false}
 	tables := "[[volume]]\nname = \"vol0\"\nsize = \"1MiB\"\nservers = [\"a\"]\n"
 	for id := range strings.SplitSeq(ids, "") {
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer ln.Close()
-		c.addrs[id] = ln.Addr().String()
+		c.addrs[id] = porttest.Reserve(t)
 		tables += fmt.Sprintf("[[server]]\nid = %q\naddr = %q\n", id, c.addrs[id])
 	}
 	for id := range c.addrs {
@@ -226,12 +221,7 @@ func TestExpiredCertificatesAreShownAndRenewedWithoutLinks(t *testing.T) {
 func TestLimitedDoorThatWasOffUntilItsCertificateExpiredIsRenewed(t *testing.T) {
 	c := newCertified(t, "a", authority.Validity)
 	c.start("a")
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ln.Close()
-	w, addr := &reloadable{t: t, dir: t.TempDir()}, ln.Addr().String()
+	w, addr := &reloadable{t: t, dir: t.TempDir()}, porttest.Reserve(t)
 	line := strings.Fields(c.do("a", "server invite w "+addr+" --volumes web-* --dir "+c.pki, term.ExitOK))
 	if code, _, errs := runHere(t, "join", c.addrs["a"], line[len(line)-1], "--dir", t.TempDir()); code != term.ExitOK {
 		t.Fatal(errs)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/authority"
@@ -111,7 +112,7 @@ func TestRevocationEndsThePersonsInvitations(t *testing.T) {
 	c.start("a")
 	c.create("--for-admin ann --for-client w" + c.as("admin-eve"))
 	invite := func(holder, server, flags string) (join string) {
-		words := strings.Fields(c.typed("server invite "+server+" "+c.freeAddr()+flags+" --dir "+c.pki+c.as(holder), term.ExitOK))
+		words := strings.Fields(c.typed("server invite "+server+" "+porttest.Reserve(t)+flags+" --dir "+c.pki+c.as(holder), term.ExitOK))
 		return "join " + c.addrs["a"] + " " + words[len(words)-1] + " --dir " + t.TempDir()
 	}
 	server, door, ofEve := invite("admin-ann", "d", ""), invite("admin-ann", "v", " --volumes web-*"), invite("admin-eve", "w", " --volumes web-*")
@@ -131,7 +132,7 @@ func TestRevocationOfAnAdminEndsTheInvitationsOfLocalUsers(t *testing.T) {
 	c.start("a")
 	c.create("--for-admin ann --for-client web" + c.as("admin-eve"))
 	invite := func() (join string) {
-		words := strings.Fields(c.do("a", "server invite w "+c.freeAddr()+" --volumes web-* --dir "+c.pki, term.ExitOK))
+		words := strings.Fields(c.do("a", "server invite w "+porttest.Reserve(t)+" --volumes web-* --dir "+c.pki, term.ExitOK))
 		return "join " + c.addrs["a"] + " " + words[len(words)-1] + " --dir " + t.TempDir()
 	}
 	join := invite()

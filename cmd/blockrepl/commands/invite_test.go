@@ -6,11 +6,11 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"io"
-	"net"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
@@ -74,18 +74,7 @@ func TestTokenIsShownToItsClusterOnly(t *testing.T) {
 // A cluster of one server grows without a restart.
 func TestServerJoinsASingleServer(t *testing.T) {
 	pki, other, dir := makePKI(t, "lab", "--for-server", "a=h"), makePKI(t, "lab", "--for-server", "a=h"), t.TempDir()
-	var addrs []string
-	for range 2 {
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer ln.Close()
-		addrs = append(addrs, ln.Addr().String())
-		if len(addrs) == 1 {
-			ln.Close()
-		}
-	}
+	addrs := []string{porttest.Reserve(t), porttest.Reserve(t)}
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan int)
 	admin := "unix:" + filepath.Join(dir, "admin")

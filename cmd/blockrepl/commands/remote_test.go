@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
@@ -27,12 +28,7 @@ func commandServer(t *testing.T, pki, cluster string) string {
 // commandServerWithSocket is like commandServer, and also returns the path of the server's socket for commands.
 func commandServerWithSocket(t *testing.T, pki, cluster string) (peers, socket string) {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	peers, dir := ln.Addr().String(), t.TempDir()
-	ln.Close()
+	peers, dir := porttest.Reserve(t), t.TempDir()
 	admin := "unix:" + filepath.Join(dir, "admin")
 	ended := make(chan int)
 	go func() { // exits when the test's context is cancelled

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"testing/iotest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/urfave/cli/v2"
@@ -41,12 +41,7 @@ func init() {
 func strictPair(t *testing.T, pki string) (peers string, nbd client.Addr) {
 	dir, tables := t.TempDir(), ""
 	for _, id := range []string{"b", "a"} {
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		peers = ln.Addr().String()
-		ln.Close()
+		peers = porttest.Reserve(t)
 		tables += fmt.Sprintf("[[server]]\nid = %q\naddr = %q\n", id, peers)
 	}
 	for _, id := range []string{"a", "b"} {

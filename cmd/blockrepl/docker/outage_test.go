@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/docker/go-plugins-helpers/volume"
 )
@@ -62,11 +63,9 @@ func doorAndMember(t *testing.T) (door, member *testServer) {
 	var addrs []string
 	var tables string
 	for _, id := range []string{"a", "b"} {
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
-		defer ln.Close()
-		addrs = append(addrs, ln.Addr().String())
-		tables += fmt.Sprintf("[[server]]\nid = %q\naddr = %q\n", id, ln.Addr())
+		addr := porttest.Reserve(t)
+		addrs = append(addrs, addr)
+		tables += fmt.Sprintf("[[server]]\nid = %q\naddr = %q\n", id, addr)
 	}
 	return newServer(t, "a", addrs[0], "door = true", tables), newServer(t, "b", addrs[1], tables)
 }

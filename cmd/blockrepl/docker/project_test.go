@@ -2,13 +2,13 @@ package docker
 
 import (
 	"fmt"
-	"net"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/cmdtest"
 	"github.com/docker/go-plugins-helpers/volume"
@@ -24,12 +24,10 @@ func teamsDoor(t *testing.T, patterns ...string) (door, member *testServer) {
 	must(t, ca.Issue(filepath.Join(pki, "server-w"), "test", request, time.Hour))
 	tables := ""
 	add := func(id string, more ...string) *testServer {
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
-		ln.Close()
+		addr := porttest.Reserve(t)
 		crt, key, ca := cert.ServerFiles(filepath.Join(pki, "server-"+id))
-		tables += fmt.Sprintf("[[server]]\nid = %q\naddr = %q\n", id, ln.Addr())
-		s := newServer(t, id, ln.Addr().String(), append(more, tables, fmt.Sprintf("[peer_tls]\ncert = %q\nkey = %q\nca = %q", crt, key, ca))...)
+		tables += fmt.Sprintf("[[server]]\nid = %q\naddr = %q\n", id, addr)
+		s := newServer(t, id, addr, append(more, tables, fmt.Sprintf("[peer_tls]\ncert = %q\nkey = %q\nca = %q", crt, key, ca))...)
 		s.start()
 		return s
 	}

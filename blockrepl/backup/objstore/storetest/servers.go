@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -24,6 +23,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 )
 
 // Buckets returns the S3 servers on which a test runs. Each function returns the URL of an empty archive. If
@@ -78,12 +78,7 @@ func gateway(t *testing.T) string {
 	if err := os.Mkdir(filepath.Join(dir, "backups"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := l.Addr().String()
-	l.Close()
+	addr := porttest.Reserve(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "id")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
 	cmd := exec.Command(program, "--access", "id", "--secret", "secret", "--port", addr, "--quiet", "posix", dir)
