@@ -115,6 +115,12 @@ func (u *Uploader) newestEpoch() Epoch {
 	return Epoch{}
 }
 
+// hasLaterEpoch reports whether the journal's newest epoch is later than all epochs of h.
+func (u *Uploader) hasLaterEpoch(h *Manifest) bool {
+	n := len(h.Epochs)
+	return n == 0 || h.Epochs[n-1].Epoch.Less(u.newestEpoch().Epoch)
+}
+
 // Disowned is the archived records (After, Last], which the checksums have shown to lie on another branch.
 type Disowned struct {
 	After record.Seq `json:"after"`
@@ -171,7 +177,7 @@ func (u *Uploader) leaveBranch(ctx context.Context, h *Manifest, common record.S
 	if u.Masterless || common >= u.Journal.Committed() { // a deposed master commits nothing after the last common record
 		return ErrNoMaster
 	}
-	if n := len(h.Epochs); n == 0 || h.Epochs[n-1].Epoch.Less(u.newestEpoch().Epoch) || u.quiet.hasLasted(h.End()) {
+	if u.hasLaterEpoch(h) || u.quiet.hasLasted(h.End()) {
 		return u.goBack(ctx, h, common)
 	}
 	fork := &Fork{Volume: u.Archive.Volume, Ends: []TimedPos{h.End()}}

@@ -252,6 +252,24 @@ func TestUnmarkedBranchInAnOlderEpochIsAForkUnlessAnOldReleaseMayHaveLeftIt(t *t
 	w.Newest()
 }
 
+// Bug: the writes that a promotion gave up were a fork, if their sender had died before it had added them to the manifest.
+func TestPromotionAbandonsATailThatTheManifestLacks(t *testing.T) {
+	w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)
+	shared := live(w, 0, 2)
+	w.Send(0, false)
+	lost := live(w, 0, 5)
+	content := w.At(lost.Seq)
+	if _, err := w.Up[0].Archive.PutRecords(t.Context(), shared.Pos(), w.Recs[shared.Seq:]); err != nil {
+		t.Fatal(err)
+	}
+	revert(w, shared.Seq)
+	live(w, 1, 3)
+	w.Send(1, true)
+	wantFork(w)
+	w.Newest()
+	wantPosition(w, lost.Pos(), content)
+}
+
 func TestAbandonedBranchThatGrowsIsAForkAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := modeltest.FilledWorld(t, 5, 1<<20, false)

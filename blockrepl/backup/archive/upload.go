@@ -349,7 +349,8 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 	if !u.Masterless {
 		u.reviveOwn(h)
 	}
-	if !u.disowns(h.End().Pos) && u.continues(h, now, u.Journal.Records) {
+	// A former master may have stored records that h lacks. Unless they are abandoned now, they look like a fork.
+	if !u.hasLaterEpoch(h) && !u.disowns(h.End().Pos) && u.continues(h, now, u.Journal.Records) {
 		u.lacking = time.Time{}
 		return "", nil
 	}
