@@ -355,7 +355,8 @@ type DrillRequest struct {
 // DrillReport is the answer to a DrillRequest.
 type DrillReport struct {
 	Volume string `json:"volume"` // the volume's name
-	// Passed is set if the restored volume was identical to the original. Otherwise Failure has the reason.
+	// Passed is set if the restored volume was identical to the original. Failure says why a drill or its dry run has
+	// failed. A dry run never sets Passed.
 	Passed  bool   `json:"passed"`
 	Failure string `json:"failure,omitempty"`
 	// AsOf repeats DrillRequest.AsOf. If it is set, Passed only means that the restore succeeded.

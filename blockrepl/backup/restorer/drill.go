@@ -80,8 +80,14 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 			d.servers = append(d.servers, m.ID)
 		}
 	}
-	end, running := s.populate.StartOnce(ctx, d.name)
-	defer end()
+	var running bool
+	if q.DryRun { // it must not keep a drill from starting
+		running = s.populate.Runs(d.name)
+	} else {
+		var end func()
+		end, running = s.populate.StartOnce(ctx, d.name)
+		defer end()
+	}
 	// Ask the other members too, because a former master may still be running a drill.
 	runsThere := func(id record.ServerID) bool { return id != status.Self && s.populate.RunsAt(ctx, id, d.name) }
 	if running || slices.ContainsFunc(status.Config.MemberIDs(), runsThere) {
@@ -96,7 +102,13 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 	if failure, ok := errors.AsType[drillFailure](err); ok && ctx.Err() == nil {
 		d.report.Failure = failure.Error()
 		err = nil
-		v.Warn("restore drill failed", "dry_run", q.DryRun, "err", failure)
+	}
+	d.report.Volume = v.Name()
+	if q.DryRun {
+		return d.report, err
+	}
+	if d.report.Failure != "" {
+		v.Warn("restore drill failed", "err", d.report.Failure)
 	}
 	if left := d.cleanUp(ctx, d.scratch, d.report.Number); left != nil {
 		d.report.CleanupError = left.Error()
@@ -105,7 +117,6 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 			err = fmt.Errorf("%w: %w; the drill could not clean up either, which the next drill retries: %v", replica.ErrIncomplete, err, left)
 		}
 	}
-	d.report.Volume = v.Name()
 	d.report.Seconds = time.Since(began).Seconds()
 	return d.report, err
 }

@@ -104,6 +104,9 @@ func TestDryRunOfADrillGivesTheDrillsAnswer(t *testing.T) {
 				if err != nil || (r.Failure == "") != (failure == "") || !strings.Contains(r.Failure, failure) {
 					t.Errorf("dry run %t: got %+v, %v; want the failure %q", dryRun, r, err, failure)
 				}
+				if dryRun && r.Seconds != 0 {
+					t.Errorf("the dry run reports a duration of %v s", r.Seconds)
+				}
 				if dryRun && failure == "" && scratch(c) == nil {
 					t.Error("the dry run has removed a volume")
 				}

@@ -106,8 +106,8 @@ func (d *API) nameOfRestored(ctx context.Context, q *Request, removed string) (a
 func (d *API) projectOfNewName(ctx context.Context, q *Request, name string) (directory.Project, error) {
 	t := d.server.Directory().Metadata()
 	scope := d.server.Scope(ctx)
-	// The scratch volume of a drill belongs to no project, but the dry run of a drill plans that volume. So does a
-	// restore that is resumed; see trialName in package restorejob.
+	// The scratch volume of a drill belongs to no project, but a restore that is resumed plans a volume of that name;
+	// see trialName in package restorejob.
 	trial := q.DryRun || !q.Route.Changes
 	if uuid, isDrill := strings.CutPrefix(name, client.DrillName("")); trial && isDrill && !directory.ParseUUID(uuid).IsZero() {
 		return t.ProjectOf("", directory.ParseUUID(uuid)), nil

@@ -31,7 +31,7 @@ func (s *service) create(ctx context.Context, t operation.Target, q client.Creat
 	if err == nil {
 		err = s.host.CheckNotDraining(o.All()...)
 	}
-	// An operator's name outside the projects is the dry run of a drill, which uses the servers of the drilled volume.
+	// An operator's name outside the projects is the trial of a resumed restore, which keeps its servers; see restorejob.trialName.
 	if err == nil && (!q.DryRun || s.host.Server.Scope(ctx).HasName(name)) {
 		err = s.host.Server.CheckNamed(ctx, o.All())
 	}

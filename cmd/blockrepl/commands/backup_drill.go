@@ -70,6 +70,9 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 	var r client.DrillReport
 	err = command(c, drill, v.Name, drillRequest(c), &r, func(w io.Writer) { printDrill(w, &r) })
 	if lost, ok := errors.AsType[*client.NoAnswerError](err); ok && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
+		if c.Bool("dry-run") {
+			return errors.New("backup drill: the dry run was interrupted")
+		}
 		return afterChange(errors.New("backup drill: interrupted; the master deletes the scratch volume and the snapshot"))
 	}
 	if err != nil {
