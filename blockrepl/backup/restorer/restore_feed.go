@@ -46,7 +46,7 @@ type feed struct {
 	// images began empty.
 	holds func(p []byte, off int64) bool
 	self  record.ServerID
-	// linkWait returns how long bytes wait for the busiest link to a member.
+	// linkWait returns how long bytes wait for the busiest link to one of servers.
 	linkWait func() time.Duration
 
 	number   uint64

@@ -187,7 +187,10 @@ func (r *restoration) newFeed(ctx context.Context, p *populate.Partial) *feed {
 		return err
 	}
 	f.linkWait = func() (wait time.Duration) {
-		for _, id := range all {
+		f.mu.Lock()
+		servers := f.servers
+		f.mu.Unlock()
+		for _, id := range servers {
 			wait = max(wait, r.server.Host().Links.Wait(id))
 		}
 		return wait
