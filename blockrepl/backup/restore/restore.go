@@ -409,8 +409,11 @@ func apply(to Sink, r *record.Record, size *int64) error {
 	case r.Kind != record.KindWrite:
 		return to.Zero(r.Offset, r.Length)
 	}
-	buf := record.Alloc(int(r.Length))
-	defer record.Free(buf)
+	var buf []byte
+	if r.Codec != record.CodecNone {
+		buf = record.Alloc(int(r.Length))
+		defer record.Free(buf)
+	}
 	data, err := r.Payload(buf)
 	if err != nil {
 		return err
