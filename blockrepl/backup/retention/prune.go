@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
@@ -100,8 +101,9 @@ func (p *pruning) shelveByNames(ctx context.Context, now time.Time) (_ *shelf, e
 	s.own, history = partition(namesOf(s.all), archive.BaseName.OfSnapshot)
 	s.stray, history = partition(history, func(b archive.BaseName) bool { return p.keep.abandoned.Has(b.At) })
 	s.old, s.kept = p.keep.split(history, now)
+	chunks := sync.OnceValues(func() (*archive.StoredChunks, error) { return p.a.RestorableChunks(ctx) })
 	for len(s.old) > 0 { // only a complete base may take the place of the expired ones
-		if err := checkComplete(ctx, p.a, s.kept[0]); err == nil || archive.IsWithheld(err) {
+		if err := checkComplete(ctx, p.a, s.kept[0], chunks); err == nil || archive.IsWithheld(err) {
 			break
 		} else if !archive.IsDamage(err) {
 			return nil, err
@@ -114,12 +116,12 @@ func (p *pruning) shelveByNames(ctx context.Context, now time.Time) (_ *shelf, e
 }
 
 // checkComplete returns an error unless the store lists all objects of a base.
-func checkComplete(ctx context.Context, a *archive.Archive, name archive.BaseName) error {
+func checkComplete(ctx context.Context, a *archive.Archive, name archive.BaseName, chunks func() (*archive.StoredChunks, error)) error {
 	b, err := a.Base(ctx, name)
 	if err != nil {
 		return err
 	}
-	present, err := a.RestorableChunks(ctx)
+	present, err := chunks()
 	if err != nil {
 		return err
 	}
