@@ -248,7 +248,7 @@ race: campaign-runner deps s3
 	bin/campaign/run gate race
 
 ## bench: measures the figures of docs/planning/performance.md and writes them there; PARTS=paths,disk selects some
-bench: deps build
+bench: deps build s3
 	@.ci/deps install postgresql
 	go run ./bench -binary bin/blockrepl -publish -parts '$(PARTS)'
 

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -27,12 +28,13 @@ type server struct {
 	killed           bool
 
 	// A scenario may set the fields below before it calls cluster.configure.
-	keys    string            // more lines for the top of the configuration
-	routes  map[string]string // by server id, addresses to dial in place of those servers' own
-	wrapper []string          // a command prefix that runs the server, such as taskset
-	program string            // the binary to run; "" means that of the flag -binary
-	guest   bool              // the server starts as a member of no volume
-	async   bool              // the server may become an asynchronous copy
+	keys      string            // more lines for the top of the configuration
+	remoteNBD string            // a second NBD address, for clients on other hosts
+	routes    map[string]string // by server id, addresses to dial in place of those servers' own
+	wrapper   []string          // a command prefix that runs the server, such as taskset
+	program   string            // the binary to run; "" means that of the flag -binary
+	guest     bool              // the server starts as a member of no volume
+	async     bool              // the server may become an asynchronous copy
 }
 
 // volume is a volume of the configuration. Zero values have defaults.
@@ -59,8 +61,12 @@ func (b *bench) newCluster(n int) (c cluster) {
 func (c cluster) configure(volumes ...volume) {
 	for _, s := range c {
 		var t strings.Builder
-		fmt.Fprintf(&t, "cluster = \"bench\"\nid = %q\ndata = %q\nnbd = [%q]\npeers = %q\nadmin = %q\npprof = true\n%s\n",
-			s.id, s.dir, s.nbd, s.peer, s.admin, s.keys)
+		nbd := strconv.Quote(s.nbd)
+		if s.remoteNBD != "" {
+			nbd += ", " + strconv.Quote(s.remoteNBD)
+		}
+		fmt.Fprintf(&t, "cluster = \"bench\"\nid = %q\ndata = %q\nnbd = [%s]\npeers = %q\nadmin = %q\npprof = true\n%s\n",
+			s.id, s.dir, nbd, s.peer, s.admin, s.keys)
 		members := ""
 		for _, m := range c {
 			fmt.Fprintf(&t, "[[server]]\nid = %q\naddr = %q\n", m.id, cmp.Or(s.routes[m.id], m.peer))

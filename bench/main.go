@@ -10,8 +10,8 @@
 //
 // `make deps` installs fio and the peers. The exit status is 1 if a measurement or a check has failed.
 //
-// The manual's parts (production.go, recovery.go, idle.go, stores.go, paths.go, neighbours.go, scale.go, disk.go, postgres.go) use a
-// site (site.go). publish.go writes their tables.
+// The manual's parts (production.go, recovery.go, idle.go, stores.go, paths.go, neighbours.go, scale.go, disk.go, postgres.go,
+// links.go) use a site (site.go). publish.go writes their tables.
 //
 // The part others runs jobs (jobs.go) on peers (peers.go). A scenario (away.go, pairs.go,
 // memory.go, sums.go, fleet.go) has its own cluster (cluster.go). All end in samples (result.go), which report.go
@@ -46,6 +46,8 @@ var (
 	rounds       = flag.Int("rounds", 3, "how often each job runs")
 	seconds      = flag.Float64("seconds", 1, "seconds of one load")
 	sizeMiB      = flag.Int64("size", 256, "MiB of the volume")
+	linkMbit     = flag.Int("link", 250, "Mbit/s of each link in the part links")
+	imageFile    = flag.String("image", "", "the part links imports this disk image `FILE`, raw or qcow2 (default: ext4 with files of /usr)")
 	idleVolumes  = flag.Int("idle", 500, "volumes of the part idle; the manual's table needs the default")
 	outDir       = flag.String("out", "bench/out", "write results.json and RESULTS.md into `DIR`")
 	fromFile     = flag.String("from", "", "read the samples of `FILE` instead of measuring")
@@ -85,6 +87,7 @@ var parts = []part{
 	{"production", (*bench).production, (*result).productionTables},
 	{"recovery", (*bench).recovery, (*result).recoveryTable}, // before the parts that leave their shared servers running
 	{"idle", (*bench).idle, (*result).idleTable},
+	{"links", (*bench).links, (*result).linkTable},
 	{"stores", (*bench).stores, (*result).storeTables},
 	{"paths", (*bench).paths, (*result).pathTables},
 	{"neighbours", (*bench).neighbours, (*result).neighbourTable},
@@ -128,7 +131,7 @@ func main() {
 	for _, k := range kinds {
 		peerNames += " " + k.name
 	}
-	flag.StringVar(&onlyParts, "parts", "", "run these `PARTS`, with commas (default: the first nine):"+partNames)
+	flag.StringVar(&onlyParts, "parts", "", "run these `PARTS`, with commas (default: the first ten):"+partNames)
 	flag.TextVar(&onlyJobs, "jobs", regexp.MustCompile(""), "of the part others, only jobs that match `REGEX`:"+jobNames)
 	flag.TextVar(&onlyPeers, "peers", regexp.MustCompile(""), "of the part others, only peers that match `REGEX`:"+peerNames)
 	flag.Parse()

@@ -20,40 +20,55 @@ var postgresLoads = []load{{"1 client", "1"}, {"8 clients", "8"}}
 // postgres runs pgbench on the bare disk, on a volume, and on a plain NBD server. The last two need FUSE and a loop
 // device, so the plain server shows how much of the loss is due to those. It needs root.
 func (b *bench) postgres() {
-	found := must(filepath.Glob("/usr/lib/postgresql/*/bin/pgbench"))
-	if len(found) == 0 || os.Geteuid() != 0 {
-		failf("this part needs root and PostgreSQL: apt-get install postgresql")
-	}
-	// The volume must be large enough for the database's write-ahead log too.
 	s := b.diskSite()
-	size := max(512<<20, 8*sizeBytes())
 	b.use(onDisk())
-	check(os.Chmod(b.dir, 0o755)) // for the user postgres
 	var later undo
 	defer later.run()
 
-	s.create("db", size)
+	s.create("db", databaseBytes())
 	control := &peer{dir: subdir(b.dir)}
 	later.add(control.remove)
 	var ways []way
 	for _, on := range []struct{ name, uri string }{
-		{bareDisk, ""}, {plainServer, "nbd://" + b.serve(control, plainServer, nbdkit, size)}, {onVolume, s.servers[0].export("db")},
+		{bareDisk, ""}, {plainServer, "nbd://" + b.serve(control, plainServer, nbdkit, databaseBytes())}, {onVolume, s.servers[0].export("db")},
 	} {
-		dir := subdir(b.dir)
-		if on.uri != "" {
-			loop := b.attachLoop(b.fuse(on.uri, &later), &later)
-			b.exec("mkfs.ext4", "-q", "-F", "-E", "nodiscard,lazy_itable_init=0", loop)
-			b.exec("mount", "-o", "noatime", loop, dir)
-			later.add(func() { cleanup("umount", dir) })
-		}
-		ways = append(ways, way{on.name, b.startPostgres(filepath.Dir(found[len(found)-1]), dir, &later)})
+		db := b.startPostgres(b.databaseDir(on.uri, &later), &later)
+		db.initialize()
+		ways = append(ways, way{on.name, func(l load) figures {
+			b.exec("sync", "-f", b.dir)
+			return parsePgbench(db("pgbench", "--no-vacuum", "--client="+l.options, fmt.Sprint("--time=", math.Ceil(2**seconds))))
+		}})
 	}
 	b.compare(postgresLoads, ways)
 	s.wantMaster("db", s.servers[0])
 }
 
-// startPostgres starts a server with the default settings and pgbench's tables in dir. It listens only on a socket.
-func (b *bench) startPostgres(programs, dir string, later *undo) func(load) figures {
+// databaseBytes returns a size of volume that is large enough for the database's write-ahead log too.
+func databaseBytes() int64 { return max(512<<20, 8*sizeBytes()) }
+
+// databaseDir returns a new directory. Unless uri is "", it holds a new ext4 on that NBD export.
+func (b *bench) databaseDir(uri string, later *undo) string {
+	check(os.Chmod(b.dir, 0o755)) // for the user postgres
+	dir := subdir(b.dir)
+	if uri != "" {
+		loop := b.attachLoop(b.fuse(uri, later), later)
+		b.exec("mkfs.ext4", "-q", "-F", "-E", "nodiscard,lazy_itable_init=0", loop)
+		b.exec("mount", "-o", "noatime", loop, dir)
+		later.add(func() { cleanup("umount", dir) })
+	}
+	return dir
+}
+
+// database runs a client program of PostgreSQL against one server, and returns its output.
+type database func(program string, args ...string) string
+
+// startPostgres starts a server with the default settings in dir. It listens only on a socket.
+func (b *bench) startPostgres(dir string, later *undo) database {
+	found := must(filepath.Glob("/usr/lib/postgresql/*/bin/pgbench"))
+	if len(found) == 0 || os.Geteuid() != 0 {
+		failf("this part needs root and PostgreSQL: apt-get install postgresql")
+	}
+	programs := filepath.Dir(found[len(found)-1])
 	sockets := subdir("")
 	later.add(func() { os.RemoveAll(sockets) })
 	b.exec("chown", "postgres:", dir, sockets)
@@ -68,12 +83,13 @@ func (b *bench) startPostgres(programs, dir string, later *undo) func(load) figu
 		<-server.done
 	})
 	b.retry(server, func() { b.exec(as("pg_isready")...) })
-	b.exec(as("pgbench", "--initialize", "--quiet", fmt.Sprint("--scale=", max(1, *sizeMiB/32)))...)
-	b.exec(as("psql", "--command=checkpoint")...)
-	return func(l load) figures {
-		b.exec("sync", "-f", b.dir)
-		return parsePgbench(b.exec(as("pgbench", "--no-vacuum", "--client="+l.options, fmt.Sprint("--time=", math.Ceil(2**seconds)))...))
-	}
+	return func(program string, args ...string) string { return b.exec(as(program, args...)...) }
+}
+
+// initialize creates pgbench's tables, and waits until they are on the disk.
+func (db database) initialize() {
+	db("pgbench", "--initialize", "--quiet", fmt.Sprint("--scale=", max(1, *sizeMiB/32)))
+	db("psql", "--command=checkpoint")
 }
 
 var pgbenchRate = regexp.MustCompile(`(?m)^tps = ([0-9.]+) `)
