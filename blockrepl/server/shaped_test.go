@@ -117,6 +117,19 @@ func TestEachRecordLeavesTheMasterOnce(t *testing.T) {
 	}
 }
 
+// TCP shares a link unevenly, so a target may hear of records long before they leave the master for the relay.
+func TestDeepQueueOnASlowLinkSendsNothingTwice(t *testing.T) {
+	onShapedLinks(t, 3, func(t *testing.T, c *shapedCluster) {
+		c.net.Host("a").SetRate(10e6)
+		data := c.noise(512 << 10) // what is left of 1 MiB of real data
+		c.load(data, 12, 12<<20)   // the links get a queue
+		c.net.Favour("a", "c", 4)
+		if got := c.load(data, 12, 24<<20).sent["a"]; got > 1.02 {
+			t.Errorf("the master sends %.3f bytes for a byte", got)
+		}
+	})
+}
+
 func TestLoneWritesTakeNoDetour(t *testing.T) {
 	onShapedLinks(t, 3, func(t *testing.T, c *shapedCluster) {
 		data := c.noise(64 << 10)

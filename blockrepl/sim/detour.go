@@ -64,7 +64,7 @@ func (n *node) route(to int8, a *wire.Append, end record.Seq) (wire.Message, rec
 		}
 	}
 	if n.router == nil {
-		n.router = &detour.Router{PatienceMax: n.timeout / 4}
+		n.router = &detour.Router{PatienceMax: detour.PatienceFor(n.timeout)}
 	}
 	return n.router.Route(time.Duration(n.s.now), detour.Frame{To: serverIDs[to], Append: a, End: end}, links)
 }
@@ -121,7 +121,7 @@ func (n *node) passOn(master *link, m *wire.PassOn) {
 func (n *node) merge(l *link, f func(*detour.Merger)) {
 	k := l.end(n.i)
 	g := &l.mergers[k]
-	g.PatienceMax = n.timeout / 4
+	g.PatienceMax = detour.PatienceFor(n.timeout)
 	before, _ := g.Deadline()
 	f(g)
 	for a := g.Next(); a != nil; a = g.Next() {

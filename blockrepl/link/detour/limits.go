@@ -32,3 +32,8 @@ const (
 	heldBytesMax  = 96 << 20
 	heldFramesMax = 2 * plansMax
 )
+
+// PatienceFor returns the PatienceMax for a peer timeout. It must outlast the lag between the master's links, which on a
+// slow network share it unevenly. It leaves the master time to send the records itself, before it would take the target
+// for stalled.
+func PatienceFor(timeout time.Duration) time.Duration { return timeout / 2 }

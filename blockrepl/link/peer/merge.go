@@ -98,7 +98,7 @@ func (ms *mergers) of(master *Link, v Volume) *merger {
 	}
 	g := ms.byTag[v.Tag()]
 	if g == nil || g.v != v {
-		g = &merger{master: master, v: v, turn: make(chan struct{}, 1), state: detour.Merger{PatienceMax: master.links.detourPatience()}}
+		g = &merger{master: master, v: v, turn: make(chan struct{}, 1), state: detour.Merger{PatienceMax: detour.PatienceFor(master.links.cfg.Timeout)}}
 		if ms.byTag == nil {
 			ms.byTag = map[uint64]*merger{}
 		}

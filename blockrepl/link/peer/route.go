@@ -52,14 +52,10 @@ func (ls *Links) appendDetourLinks(dst []detour.Link, v Volume) []detour.Link {
 func (ls *Links) routerOf(v Volume) *router {
 	r, ok := ls.routers.Load(v)
 	if !ok {
-		r, _ = ls.routers.LoadOrStore(v, &router{Router: detour.Router{PatienceMax: ls.detourPatience()}})
+		r, _ = ls.routers.LoadOrStore(v, &router{Router: detour.Router{PatienceMax: detour.PatienceFor(ls.cfg.Timeout)}})
 	}
 	return r.(*router)
 }
-
-// detourPatience bounds a slave's wait for a relay. It leaves the master time to send the records itself, before it
-// would take that slave for stalled.
-func (ls *Links) detourPatience() time.Duration { return ls.cfg.Timeout / 4 }
 
 // onMissed sends directly the records of a detour that has failed.
 func (l *Link) onMissed(v Volume, m *wire.Missed) {

@@ -22,6 +22,7 @@ type Shaped struct {
 	mu    sync.Mutex
 	hosts map[string]*Host
 	cut   map[[2]string]bool
+	extra map[[2]string]int // segments that a connection sends in its turn, beyond the first
 }
 
 // Host is one host's peer.Net.
@@ -38,7 +39,7 @@ func (s *Shaped) Host(name string) *Host {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.hosts == nil {
-		s.hosts, s.cut = map[string]*Host{}, map[[2]string]bool{}
+		s.hosts, s.cut, s.extra = map[string]*Host{}, map[[2]string]bool{}, map[[2]string]int{}
 	}
 	if s.hosts[name] == nil {
 		s.hosts[name] = &Host{s: s, name: name, turn: make(chan struct{}, 1)}
@@ -51,6 +52,13 @@ func (s *Shaped) Cut(from, to string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cut[[2]string{from, to}] = true
+}
+
+// Favour makes the connections from one host to another take times as much of its uplink as its others, as TCP may.
+func (s *Shaped) Favour(from, to string, times int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.extra[[2]string{from, to}] = times - 1
 }
 
 // SetRate sets how many bytes the host sends in a second.
@@ -167,7 +175,7 @@ func (c *shapedConn) nextSegment() (segment []byte, takes time.Duration, lost bo
 	if c.err != nil {
 		return nil, 0, false
 	}
-	n := min(len(c.unsent), segmentBytes)
+	n := min(len(c.unsent), segmentBytes*(1+h.s.extra[[2]string{h.name, c.to}]))
 	segment, c.unsent = c.unsent[:n], c.unsent[n:]
 	c.changed.Broadcast()
 	h.sent += int64(n)
