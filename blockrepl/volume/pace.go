@@ -32,15 +32,15 @@ func (c *Conn) countRead() {
 	}
 }
 
-// isPopulating reports whether a batch of records was written by an init, a clone, a restore, a rollback or a standby
-// that follows its archive. Only the loop may call it.
+// isPopulating reports whether a batch of records was written by an init, a clone, a restore, an import, a rollback or
+// a standby that follows its archive. Only the loop may call it.
 func (v *Volume) isPopulating(recs []*record.Record) bool {
 	if len(recs) == 0 {
 		return false
 	}
 	gen := record.Seq(recs[0].Attachment)
 	return gen != 0 && (gen == v.rep.LastAttached(InitIdentity) || gen == v.rep.LastAttached(RollbackIdentity) ||
-		gen == v.rep.LastAttached(writers.FollowerIdentity))
+		gen == v.rep.LastAttached(writers.FollowerIdentity) || gen == v.rep.LastAttached(ImportIdentity))
 }
 
 // rankOf returns the pacer's priority for a resync or catch-up of a member. The priority is high if only one copy is in

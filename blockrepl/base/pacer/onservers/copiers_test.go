@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 const (
@@ -113,6 +114,24 @@ func TestCopiersYieldToAQuietNeighbour(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestImportDoesNotYieldToItself(t *testing.T) {
+	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0)
+		c.AwaitHealthy(0)
+		for _, identity := range []string{volume.ImportIdentity, "client"} {
+			conn := c.Connect(0, identity)
+			for range 20 {
+				conn.Write(0, []byte("quiet"))
+				time.Sleep(10 * time.Millisecond)
+			}
+			if got, want := c.Vol(0).Share.Populate.Crowded(), identity == "client"; got != want {
+				t.Errorf("an import yields to the writes of %q: %v, want %v", identity, got, want)
+			}
+			conn.Close()
+		}
+	})
 }
 
 // beside returns the parts of the device's time that a copier and a client get.
