@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer/peertest"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -193,6 +194,21 @@ func TestCodecFollowsTheLink(t *testing.T) {
 		if got, want := c.load(data, 8, 2<<20).sent["a"], 2*packed(data, record.CodecS2); got < want {
 			t.Errorf("a fast link carries %.2f bytes for a byte, want the %.2f of s2 without detours", got, want)
 		}
+	})
+}
+
+func TestCloneToAnotherServerIsCompressed(t *testing.T) {
+	onShapedLinks(t, 3, func(t *testing.T, c *shapedCluster) {
+		data := c.table(4 << 20)
+		c.Must(c.Operator(0).Create(t.Context(), "source", client.CreateRequest{SizeBytes: int64(len(data)), Servers: []string{"a"}}))
+		c.ConnectTo(0, "source").Write(0, data)
+		c.Must(c.Operator(0).Snapshot(t.Context(), "source", client.SnapshotRequest{Name: "full"}))
+		before := c.net.Host("a").Sent()
+		c.Must(c.Operator(0).Clone(t.Context(), "source", client.CloneRequest{At: "full", To: "clone", Servers: []string{"b"}}, nil))
+		if got, want := float64(c.net.Host("a").Sent()-before)/float64(len(data)), 1.1*packed(data, record.CodecS2); got > want {
+			t.Errorf("the link carries %.2f bytes for a byte, want at most %.2f", got, want)
+		}
+		c.ConnectTo(1, "clone").WantRead(0, data)
 	})
 }
 

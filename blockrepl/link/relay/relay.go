@@ -167,6 +167,9 @@ func (r *Relay) Passes(to record.ServerID) bool {
 	return err == nil
 }
 
+// Wait returns how long bytes have lately waited for the link to a peer.
+func (r *Relay) Wait(to record.ServerID) time.Duration { return r.cfg.Links().Wait(to) }
+
 // Receive handles a peer's message that belongs to no volume. It does not block.
 func (r *Relay) Receive(l *peer.Link, m wire.Message) {
 	switch m := m.(type) {

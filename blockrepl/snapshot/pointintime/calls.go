@@ -35,6 +35,8 @@ type Range struct {
 	Seq uint64 `json:"seq,string"`
 	Off int64  `json:"off,string"`
 	Len int64  `json:"len,string"`
+	// Packed allows ServeRead to compress its answer. Release 0.6.0 neither sets nor reads it.
+	Packed relay.Flag `json:"packed,omitzero"`
 }
 
 // check returns an error if r is malformed, or longer than limit.
@@ -68,8 +70,23 @@ func (t *Service) ParseMoment(text string) (at client.Moment, err error) {
 	return at, nil
 }
 
-// ServeRead returns to a peer the bytes that a range held after record r.Seq.
+// ServeRead returns to a peer the bytes that a range held after record r.Seq. An answer that is shorter than the range
+// is compressed, and its first byte is the record.Codec.
 func (t *Service) ServeRead(ctx context.Context, r Range) (relay.Bytes, error) {
+	p, err := t.readRange(ctx, r)
+	if err != nil || !r.Packed {
+		return p, err
+	}
+	wait := t.o.Relay.Wait(relay.CallOf(ctx).From)
+	codec, stored := record.PackUpTo(p, max(record.CodecS2, record.CodecFor(wait, len(p))))
+	if codec == record.CodecNone {
+		return p, nil
+	}
+	defer record.Free(stored)
+	return append([]byte{byte(codec)}, stored...), nil
+}
+
+func (t *Service) readRange(ctx context.Context, r Range) ([]byte, error) {
 	if err := r.check(remoteReadMax); err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ var HashesRoute = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/
 
 // ServeHashes returns to a peer the SHA-256 of each block of a range, as it was after record r.Seq.
 func (t *Service) ServeHashes(ctx context.Context, r Range) (relay.Bytes, error) {
-	p, err := t.ServeRead(ctx, r)
+	p, err := t.readRange(ctx, r)
 	if err != nil {
 		return nil, err
 	}

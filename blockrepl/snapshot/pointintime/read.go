@@ -156,10 +156,15 @@ func (l *Reader) readFrom(ctx context.Context, from record.ServerID, p []byte, o
 		if err != nil {
 			return err
 		}
-		if len(data) != len(part) {
-			return fmt.Errorf("server %v returned %d bytes of %s instead of %d", from, len(data), l.volumeName(), len(part))
+		codec := record.CodecNone
+		if 0 < len(data) && len(data) < len(part) {
+			codec, data = record.Codec(data[0]), data[1:]
 		}
-		off += int64(copy(part, data))
+		if _, err := record.Unpack(part[:0], codec, data, len(part)); err != nil {
+			// Not %w: a bad answer must not count as damage to the snapshot.
+			return fmt.Errorf("server %v did not return the %d bytes of %s at %d: %v", from, len(part), l.volumeName(), off, err)
+		}
+		off += int64(len(part))
 	}
 	l.zero.Store(record.IsZero(p))
 	return nil
@@ -206,7 +211,7 @@ func (l *Reader) Changed(ctx context.Context) iter.Seq2[record.Extent, error] {
 
 // askRange sends a query about a range to a peer.
 func askRange[Answer any](ctx context.Context, l *Reader, from record.ServerID, rt relay.Route[Range, Answer], off, n int64) (Answer, error) {
-	a, err := rt.On(l.volumeName(), l.id).Call(ctx, l.peers, from, Range{l.Seq, off, n})
+	a, err := rt.On(l.volumeName(), l.id).Call(ctx, l.peers, from, Range{Seq: l.Seq, Off: off, Len: n, Packed: true})
 	if e, refused := errors.AsType[*client.CommandError](err); refused {
 		err = fmt.Errorf("server %v cannot read number %d of %s: %s", from, l.Seq, l.volumeName(), e.Text)
 		if e.Code == client.CodeDamaged {
