@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
@@ -178,19 +179,26 @@ func TestStatusReportsAnUnrestorableArchive(t *testing.T) {
 	withArchivedVolume(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
 		check := func(want bool) {
 			t.Helper()
+			synctest.Wait() // the sender may be changing at this very instant
 			st, _ := servertest.Ask[client.ClusterStatus](t, c.Servers[0], "GET", "/v1/status?cluster", "")
 			if v := st.ClusterVolumes[0]; v.ArchiveLate != want || strings.Contains(v.Reason, "archive") != want {
 				t.Errorf("archive_late %v, reason %q; want %v", v.ArchiveLate, v.Reason, want)
 			}
-			if alert := min(c.Vol(0).Archived().BaselessSeconds, c.Vol(1).Archived().BaselessSeconds) > 300; alert != want {
-				t.Errorf("the alert's condition is %v, want %v", alert, want)
+			for i := range c.Servers {
+				if a := c.Vol(i).Archived(); (a.Sends || !want) && (a.BaselessSeconds > 300) != want {
+					t.Errorf("server %d has lacked a base for %v s; want over 300: %v", i, a.BaselessSeconds, want)
+				}
 			}
 		}
 		b.SetFaults(archivetest.Faults{NoChunks: true}, 0, 1)
 		b.Lose("chunks/", func(all []string) []string { return all })
 		c.Connect(0, "db").Write(8192, []byte("more")) // an idle volume is audited only once a day
-		time.Sleep(time.Hour + 25*time.Minute)         // virtual time
-		check(true)
+		time.Sleep(time.Hour + 10*time.Minute)         // virtual time
+		// The senders take turns, and each may find the lock of the one before.
+		for range 15 {
+			time.Sleep(time.Minute)
+			check(true)
+		}
 		b.SetFaults(archivetest.Faults{}, 0, 1)
 		time.Sleep(10 * time.Minute)
 		check(false)

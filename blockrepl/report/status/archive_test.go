@@ -14,7 +14,7 @@ func TestStatusReportsAnUnusableArchive(t *testing.T) {
 		{client.ArchiveStatus{Sends: true, LagSeconds: 20}, ""},
 		{client.ArchiveStatus{Unseen: true, LagSeconds: 20}, ""}, // a restart
 		{client.ArchiveStatus{LagSeconds: 400}, ""},              // the sender reports it
-		{client.ArchiveStatus{Sends: true, BaselessSeconds: 400, BaseElsewhere: true}, ""},
+		{client.ArchiveStatus{Sends: true, BaselessSeconds: 400, BaseElsewhere: true}, "nothing can be restored from the archive; it has lacked a base (full backup) for 6m40s"},
 		{client.ArchiveStatus{Sends: true, BaselessSeconds: 400, BehindGap: true}, "the newest state cannot be restored from the archive; it has needed a new base (full backup) for 6m40s"},
 		{client.ArchiveStatus{Sends: true, LagSeconds: 400}, "the archive has lacked records for 6m40s"},
 		{client.ArchiveStatus{Forked: true, Failure: "two branches"}, "two branches"},

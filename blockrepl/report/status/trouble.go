@@ -98,9 +98,9 @@ func archiveLateness(a *client.ArchiveStatus) string {
 	switch {
 	case a.Unseen && late(a.LagSeconds):
 		return fmt.Sprintf("the archive could not be read for %v", long(a.LagSeconds))
-	case late(a.BaselessSeconds) && !a.BaseElsewhere && a.BehindGap:
+	case late(a.BaselessSeconds) && a.BehindGap:
 		return fmt.Sprintf("the newest state cannot be restored from the archive; it has needed a new base (full backup) for %v", long(a.BaselessSeconds))
-	case late(a.BaselessSeconds) && !a.BaseElsewhere:
+	case late(a.BaselessSeconds):
 		return fmt.Sprintf("nothing can be restored from the archive; it has lacked a base (full backup) for %v", long(a.BaselessSeconds))
 	case late(a.LagSeconds):
 		return fmt.Sprintf("the archive has lacked records for %v", long(a.LagSeconds))
