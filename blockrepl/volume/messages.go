@@ -57,7 +57,13 @@ func (l peerAdapter) InSync() []roster.Server {
 	return nil
 }
 
-func (l peerAdapter) Post(ev replica.Event)         { l.v.in.post(ev) }
+// Post spares a quiescent volume the news of a jam, since it has no timeout to stop, and a server may have thousands.
+func (l peerAdapter) Post(ev replica.Event) {
+	if _, jam := ev.(replica.Jammed); !jam || !l.v.published.wasQuiescent.Load() {
+		l.v.in.post(ev)
+	}
+}
+
 func (l peerAdapter) Warn(text string, args ...any) { l.v.logLimited(slog.LevelWarn, text, args...) }
 
 func (l peerAdapter) Leaving() *wire.Leaving {

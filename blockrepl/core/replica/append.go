@@ -188,10 +188,22 @@ func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
 	r.send(p, &wire.HeartbeatAck{Ack: *a, SentAt: h.SentAt, OK: true, Lease: int64(r.lease.granting)})
 	r.slave.floor = max(r.slave.floor, h.Floor)
 	r.learnCommit(h.Commit)
-	if h.Last > r.last.Seq && r.slave.window.Empty() && r.slave.stalled && r.slave.stalledAt == r.last.Seq && !r.slave.full {
+	r.askLostEnd(p, h.Last)
+}
+
+// askLostEnd asks the master for the records through last, if none has arrived between two heartbeats. Heartbeats that
+// have waited behind data arrive together, and count as one.
+func (r *Replica) askLostEnd(p *peer, last record.Seq) {
+	s := &r.slave
+	switch {
+	case last <= r.last.Seq:
+		s.stalledSince = 0
+	case s.stalledSince == 0 || s.stalledAt != r.last.Seq:
+		s.stalledSince = r.now
+		s.stalledAt = r.last.Seq
+	case r.now.Sub(s.stalledSince) >= r.cfg.PeerTimeout/8 && s.window.Empty() && !s.full:
+		s.stalledSince = r.now
 		r.count("requests_sent", 1)
-		r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: h.Last})
+		r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: last})
 	}
-	r.slave.stalled = h.Last > r.last.Seq
-	r.slave.stalledAt = r.last.Seq
 }

@@ -169,7 +169,7 @@ func (r *Replica) cancelHandover() {
 // during this mastership. Earlier silence does not count, because a candidate sends no heartbeats and may have waited
 // long.
 func (r *Replica) silent(p *peer) bool {
-	return r.mute(p) || r.now.Sub(max(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
+	return r.mute(p) || r.now.Sub(max(p.silentSince(), r.master.since)) > r.cfg.PeerTimeout
 }
 
 // onStatusAsMaster handles a peer's status message on the master. It joins the peer, unless the message ends this

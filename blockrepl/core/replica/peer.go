@@ -30,6 +30,7 @@ type peer struct {
 	role        roster.Role
 	incarnation record.Incarnation // as last announced
 	lastHeard   Time
+	excusedTo   Time // its silence until then does not count, because its link was jammed
 	mutedAt     Time // when its link reported silence; 0: the peer was heard since
 	lastRefusal Time // rate-limits the status messages that fence an old master
 	// remembered is the peer's journal position as we remembered it when the link opened, or zero. Status messages are
@@ -124,6 +125,7 @@ type linkState struct {
 	forwards     uint64      // Forward frames received
 	zeroes       wire.Zeroes // its latest announcement of no-op trims
 	readRound    uint64      // the ID of the peer's ReadIndex request that waits for our lease; 0: none
+	readRoundAt  Time        // when that request first arrived
 	leaseUntil   Time        // it will not be promoted before this time
 	// leaseLength is how long its newest lease lasts, or 0 if there was none.
 	// Invariant: leaseLength <= PeerTimeout.
@@ -377,6 +379,7 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 	p.failed = m.Failed
 	if m.Failed {
 		p.lastHeard = r.now.Add(-r.cfg.PeerTimeout - time.Nanosecond)
+		p.excusedTo = 0
 	}
 	if m.Restart && r.role() == wire.RoleMaster {
 		r.excludeIfAbsent(p, false) // no need to wait for peer_timeout

@@ -41,16 +41,13 @@ func (r *Replica) read(id uint64) {
 }
 
 // advanceReads makes progress on the queued reads. A slave asks the master for its commit number, once for all of them. A
-// master that holds its lease releases them as soon as its commit number is applied.
+// master whose lease covers them releases them as soon as its commit number is applied.
 func (r *Replica) advanceReads() {
-	if !r.reads.Wait() {
-		return
-	}
 	if r.role() == wire.RoleMaster {
-		// Wait for the commit number to be applied, because a write may have completed at a slave that applied it
-		// before this server.
-		if r.leased() {
-			r.reads.Grant(r.commit)
+		for r.reads.Ask(time.Duration(r.now)) && r.leasedAt(Time(r.reads.AskedAt())) {
+			// Wait for the commit number to be applied, because a write may have completed at a slave that applied it
+			// before this server.
+			r.reads.Answer(r.commit)
 			r.readsApplied()
 		}
 		return
@@ -59,8 +56,16 @@ func (r *Replica) advanceReads() {
 	if r.role() != wire.RoleSlave || !r.slave.joined || p == nil || p.session == 0 || r.reads.Asked() != 0 {
 		return
 	}
+	if r.reads.Ask(time.Duration(r.now)) {
+		r.askCommit(p)
+	}
+}
+
+// askCommit asks the master for the commit number of the outstanding round. A repeated request has the same id, so that an
+// answer counts however long the link has delayed it.
+func (r *Replica) askCommit(master *peer) {
 	r.wake(r.now.Add(readIndexRetry))
-	r.send(p, &wire.ReadIndex{Epoch: r.hard.Following, ID: r.reads.Ask(time.Duration(r.now))})
+	r.send(master, &wire.ReadIndex{Epoch: r.hard.Following, ID: r.reads.Asked()})
 }
 
 // onReadIndex handles a slave's request for the commit number that its reads must wait for. The master answers once it
@@ -70,7 +75,10 @@ func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
 		return
 	}
 	p.hasClients = true
-	p.readRound = m.ID
+	if p.readRound != m.ID {
+		p.readRound = m.ID
+		p.readRoundAt = r.now
+	}
 	r.serveReads()
 }
 
@@ -80,7 +88,7 @@ func (r *Replica) serveReads() {
 	// that is about to be undone.
 	rollbackBegins := r.KeepsOut() || r.clientMaps.Numbered.Rollback != nil && r.clientMaps.Applied.Rollback == nil
 	for _, p := range r.peers {
-		if p.readRound == 0 || rollbackBegins || !r.leased() {
+		if p.readRound == 0 || rollbackBegins || !r.leasedAt(p.readRoundAt) {
 			continue
 		}
 		if p.joined {
@@ -156,10 +164,14 @@ func (r *Replica) beatEvery() time.Duration {
 	return max(2*least/3, min(beatIntervalMin, r.cfg.PeerTimeout/4))
 }
 
-// leased reports whether the master holds a lease from every slave that writes wait for. If not, a slave's reply was
-// late, so the master sends another heartbeat at once.
-func (r *Replica) leased() bool {
-	if r.now < r.Lease() {
+// leased reports whether the master holds a lease from every slave that writes wait for.
+func (r *Replica) leased() bool { return r.leasedAt(r.now) }
+
+// leasedAt reports whether the leases prove that there was no other master at time t, which is enough for a read that had
+// begun by then. So reads go on even if a link is so slow that each lease has expired when it arrives. Without that
+// proof, a slave's reply was late, so the master sends another heartbeat at once.
+func (r *Replica) leasedAt(t Time) bool {
+	if t < r.Lease() {
 		return true
 	}
 	if r.now.Sub(r.master.beatAt) >= beatIntervalMin {

@@ -33,6 +33,7 @@ import (
 //	ended a b                 b finds that nobody listens at a's address any more
 //	restful a b               they rest after 4 s; before the start
 //	silent a b, heard a b     b's link has carried nothing of a for half a second; it does again
+//	jammed a b 3s             so much time passes, and both hear that the link between them is jammed
 //	resting                   the servers that need no tick
 //	sleep a, wake a           nothing runs there, its links stay
 //	cut a b, link a b         the link between two servers
@@ -257,6 +258,18 @@ func (s *script) command(line string) {
 			ev.For = time.Second / 2
 		}
 		s.node(arg(1)).step(ev)
+	case "jammed":
+		d, err := time.ParseDuration(arg(2))
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		const period = 125 * time.Millisecond
+		a, b := s.node(arg(0)), s.node(arg(1))
+		for range d / period {
+			s.c.pass(period)
+			a.step(Jammed{Peer: b.id, Session: a.links[b.id], For: period})
+			b.step(Jammed{Peer: a.id, Session: b.links[a.id], For: period})
+		}
 	case "resting":
 		s.quiescent()
 	case "forge":

@@ -36,11 +36,11 @@ type slave struct {
 	// Invariant: it is empty between Steps.
 	outbox []*Op
 	floor  record.Seq
-	// stalled: records after stalledAt were missing at the last heartbeat. If none arrives before the next,
-	// the end of the stream was lost.
-	stalled   bool
-	stalledAt record.Seq
-	full      bool // records were dropped for lack of space (see resume)
+	// stalledSince is when a heartbeat showed that records after stalledAt are missing; 0: none are. If none arrives before
+	// the next heartbeat, the end of the stream was lost.
+	stalledSince Time
+	stalledAt    record.Seq
+	full         bool // records were dropped for lack of space (see resume)
 }
 
 // tickSlave runs the slave's timers.
@@ -67,6 +67,8 @@ func (r *Replica) tickSlave() {
 	} else if p.state == health.Down && !r.unheard(p) {
 		r.setState(p, health.Live, health.Reason{})
 	}
-	r.reads.Late(time.Duration(r.now), readIndexRetry)
+	if r.reads.Late(time.Duration(r.now), readIndexRetry) {
+		r.askCommit(p)
+	}
 	r.advanceReads()
 }

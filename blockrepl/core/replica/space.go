@@ -190,7 +190,7 @@ func (r *Replica) resume(master *peer) {
 		return
 	}
 	r.slave.full = false
-	r.slave.stalled = false
+	r.slave.stalledSince = 0
 	if h := r.slave.beat; h != nil && h.Last > r.last.Seq {
 		r.count("requests_sent", 1)
 		r.send(master, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: h.Last})

@@ -226,7 +226,7 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 // counts from the start of this mastership: it may be alive and serving the holder.
 func (r *Replica) away(id record.ServerID) bool {
 	p := r.peer(id)
-	return p != nil && r.now.Sub(cmp.Or(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
+	return p != nil && r.now.Sub(cmp.Or(p.silentSince(), r.master.since)) > r.cfg.PeerTimeout
 }
 
 // awaitMaster queues a change until there is a master that can number it.

@@ -124,6 +124,7 @@
 //	42 Passed         epoch, u32 count; records
 //	43 Detour         epoch, u64 commit, u64 floor, server via, u64 first, pos last, i64 within
 //	44 Missed         epoch, server to, u64 first
+//	45 Jammed         i64 every
 //
 // Greeting is the released name of [StatusMessage], and Rest is the released name of [Quiesce].
 //

@@ -364,6 +364,8 @@ func (m *Quiet) fields(c *coder) {
 
 func (m *Beat) fields(c *coder) { c.clock("every", &m.Every) }
 
+func (m *Jammed) fields(c *coder) { c.clock("every", &m.Every) }
+
 func (m *Hung) fields(c *coder) { c.clock("for", &m.For) }
 
 func (m *Quiesce) fields(c *coder) {

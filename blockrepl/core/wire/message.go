@@ -56,6 +56,7 @@ var makers = [1 << 8]func() coded{
 	TypePassed:        empty[Passed],
 	TypeDetour:        empty[Detour],
 	TypeMissed:        empty[Missed],
+	TypeJammed:        empty[Jammed],
 }
 
 func empty[M any]() coded { return any(new(M)).(coded) }

@@ -428,6 +428,9 @@ type Beat struct {
 	Every int64 // nanoseconds until the sender's next Beat
 }
 
+// Jammed replaces the Beat of a sender that receives data on the link, but no heartbeats, because they wait behind that data.
+type Jammed Beat
+
 // Hung says that the sender's journal hangs, or that it works again. Like Beat, it belongs to no volume.
 type Hung struct {
 	For int64 // how long the journal had completed no batch, in nanoseconds; 0: it works

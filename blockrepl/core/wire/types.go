@@ -48,6 +48,7 @@ const (
 	TypePassed        Type = 42
 	TypeDetour        Type = 43
 	TypeMissed        Type = 44
+	TypeJammed        Type = 45
 )
 
 func (*StatusMessage) messageType() Type { return TypeStatusMessage }
@@ -93,3 +94,4 @@ func (*PassOn) messageType() Type        { return TypePassOn }
 func (*Passed) messageType() Type        { return TypePassed }
 func (*Detour) messageType() Type        { return TypeDetour }
 func (*Missed) messageType() Type        { return TypeMissed }
+func (*Jammed) messageType() Type        { return TypeJammed }

@@ -13,6 +13,9 @@ const (
 // DetourVersion is the first version with PassOn, Passed, Detour and Missed.
 const DetourVersion = 8
 
+// JammedVersion is the first version with Jammed, and the first in which a busy link still carries every Beat.
+const JammedVersion = 8
+
 // PlainSnapshotsVersion is the first version that carries snapshots and their lists over a link without TLS.
 const PlainSnapshotsVersion = 8
 

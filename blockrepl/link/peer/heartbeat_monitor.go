@@ -15,6 +15,8 @@ type heartbeatMonitor struct {
 	heard   atomic.Bool   // bytes have arrived since the last call of beat
 	reading atomic.Bool   // the link's reader waits for bytes; if false, a slow local volume holds the reader up
 	writes  atomic.Uint64 // incremented before and after each write, so it is odd during one
+	beaten  atomic.Bool   // a wire.Beat has arrived since the last call of jam
+	jammed  atomic.Bool   // a wire.Jammed has arrived since then
 	every   atomic.Int64  // the period of the peer's heartbeats, as a time.Duration; 0: it has sent none
 
 	// Owned by the caller of beat.
@@ -22,6 +24,8 @@ type heartbeatMonitor struct {
 	empty time.Duration // the time since bytes last arrived
 	quiet time.Duration // the part of that time in which the reader was waiting for bytes
 	still time.Duration // the time since a write last began or ended
+	// beatless is the time since a heartbeat of either kind arrived, and unclear the time since a wire.Beat did.
+	beatless, unclear time.Duration
 }
 
 // beat is called at the end of each period. It returns the reason to close the link, if any, and the length of a
@@ -48,6 +52,23 @@ func (p *heartbeatMonitor) beat(period, timeout time.Duration) (dead string, gap
 		return fmt.Sprintf("a write to the peer has hung for %v", writeTimeout), gap
 	}
 	return "", gap
+}
+
+// jam is called after beat. It reports whether data has arrived in the period although the peer's heartbeat is overdue
+// (inward), and whether that has happened at either end of the link. every is the period of the peer's heartbeats.
+func (p *heartbeatMonitor) jam(period, every time.Duration) (inward, either bool) {
+	p.beatless += period
+	p.unclear += period
+	if p.jammed.Swap(false) {
+		p.beatless = 0
+		p.still = 0 // the peer receives our write, however long it takes
+	}
+	if p.beaten.Swap(false) {
+		p.beatless = 0
+		p.unclear = 0
+	}
+	flows := p.empty == 0 && every > 0
+	return flows && p.beatless >= every, flows && p.unclear >= every
 }
 
 // silenceTimeout lengthens the silence timeout of a peer whose links have recently had gaps in their traffic. The caller

@@ -22,7 +22,7 @@ const (
 	peakKept = time.Second
 	// meanSamples is about how many samples make a Gauge's mean wait.
 	meanSamples = 8
-	// writeTimeout bounds one write to a link. Beyond it the link is closed: the peer or the network hangs.
+	// writeTimeout bounds one write to a link, unless the peer reports that it is receiving. Beyond it the link is closed: the peer or the network hangs.
 	writeTimeout = 30 * time.Second
 
 	// dialTimeout and handshakeTimeout bound the opening of a link.
@@ -89,6 +89,9 @@ const (
 	silentBeats = 4
 	beatLeast   = 10 * time.Millisecond
 	beatMost    = time.Hour
+	// timeoutBeats is how many heartbeats a link in use carries in Config.Timeout, at least. It takes three of them until both
+	// ends know of a jam, and a volume's own heartbeat may be as old when the jam begins.
+	timeoutBeats = 8
 	// unusedAtOnce bounds the volumes without clients that learn of a silent peer together with those that have clients.
 	// If there are more, they all wait for headStartSixteenths of Config.Timeout, rounded up to a heartbeat. By default that
 	// outlasts the old master's lease, and ends before the turn of the second candidate for a takeover.

@@ -195,7 +195,12 @@ func (l *Link) broke(err error) string {
 func (l *Link) dispatch(f wire.Frame) {
 	switch m := f.Message.(type) {
 	case *wire.Beat:
-		l.onBeat(m)
+		l.heartbeatMonitor.beaten.Store(true)
+		l.onBeat(m.Every)
+		return
+	case *wire.Jammed:
+		l.heartbeatMonitor.jammed.Store(true)
+		l.onBeat(m.Every)
 		return
 	case *wire.Hung:
 		l.onHung(m)

@@ -12,15 +12,17 @@ import (
 )
 
 // Comes from: a timer for each link. Does: sends the one heartbeat that all volumes share, and watches for the
-// peer's. Goes to: the volumes as replica.Silent, and the doors.
+// peer's. Goes to: the volumes as replica.Silent and replica.Jammed, and the doors.
 //
-// No disk can delay this heartbeat, so its absence means that the host or the network has failed.
+// No disk can delay this heartbeat, so a link that carries nothing means that the host or the network has failed. Data
+// can delay it, and the volumes' heartbeats by as much. So a link that carries data but no heartbeat is jammed, and the
+// volumes at both ends do not count that time against each other.
 
 // period returns the interval of this server's heartbeats on the link. They are frequent only while a volume or a door
 // (proxy) depends on the peer.
 func (l *Link) period() time.Duration {
 	if l.users.any() || l.server.tunnels.Load() > 0 {
-		return l.links.cfg.Silence / silentBeats
+		return min(l.links.cfg.Silence/silentBeats, l.links.cfg.Timeout/timeoutBeats)
 	}
 	return l.links.cfg.Timeout
 }
@@ -32,11 +34,10 @@ func (l *Link) watch(quit chan struct{}) {
 	defer sending.Wait()
 	t := time.NewTimer(cfg.Timeout)
 	defer t.Stop()
-	var own, theirs time.Duration // the heartbeat periods that this server and the peer last announced
-	for silent := false; ; {
+	var theirs time.Duration // the heartbeat period that the peer last announced
+	for silent, jammed := false, false; ; {
 		period := l.period()
-		l.sendBeat(&sending, period, period != own)
-		own = period
+		l.sendBeat(&sending, period, jammed)
 		if every := time.Duration(l.heartbeatMonitor.every.Load()); every != theirs {
 			// The peer has changed its heartbeat period. Count its silence from zero, because a gap under a slower
 			// period says nothing about the link.
@@ -60,20 +61,22 @@ func (l *Link) watch(quit chan struct{}) {
 			return
 		}
 		silent = l.judgeSilence(gap, theirs, silent)
+		jammed = l.judgeJam(period, theirs)
 		l.checkStable(cfg.Clock())
 	}
 }
 
 // sendBeat writes a heartbeat. It bypasses the writer goroutine, which may be reading a slow journal. While another
-// write is in progress, the heartbeat is skipped, or queued if news says that it announces a new period.
-func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, news bool) {
-	m := &wire.Beat{Every: int64(period)}
+// write is in progress, the heartbeat queues with the volumes' messages.
+func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, jammed bool) {
+	var m wire.Message = &wire.Beat{Every: int64(period)}
+	if jammed {
+		m = &wire.Jammed{Every: int64(period)}
+	}
 	select {
 	case l.writing <- struct{}{}:
 	default:
-		if news {
-			l.Send(0, m)
-		}
+		l.Send(0, m)
 		return
 	}
 	hung := l.hangMessage()
@@ -91,8 +94,8 @@ func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, news bool
 }
 
 // onBeat notes the period of the peer's heartbeats.
-func (l *Link) onBeat(m *wire.Beat) {
-	every := min(max(0, m.Every), int64(beatMost))
+func (l *Link) onBeat(every int64) {
+	every = min(max(0, every), int64(beatMost))
 	if l.heartbeatMonitor.every.Swap(every) != every {
 		clock.Signal(l.repace)
 	}
@@ -126,6 +129,21 @@ func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
 	}
 	l.postSilent(volumes)
 	return is
+}
+
+// judgeJam tells the volumes if the link was jammed in the period that has just ended. It returns whether the peer must
+// be told too, since it cannot see how long its own heartbeats take.
+func (l *Link) judgeJam(period, every time.Duration) bool {
+	if l.version < wire.JammedVersion {
+		return false
+	}
+	inward, either := l.heartbeatMonitor.jam(period, every)
+	if either {
+		for _, v := range l.users.list() {
+			v.Post(replica.Jammed{Peer: l.Peer(), Session: l.session, For: period})
+		}
+	}
+	return inward
 }
 
 // postSilent tells volumes for how long the peer has been silent.

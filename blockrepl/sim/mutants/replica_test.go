@@ -88,7 +88,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 
 	// Reads.
 	{"read on a slave without asking", model(0), edits{
-		{"if !r.reads.Wait() {\n\t\treturn\n\t}\n", "if !r.reads.Wait() {\n\t\treturn\n\t}\nif r.role() == wire.RoleSlave { r.reads.Grant(r.applied); r.readsApplied(); return }\n"},
+		{"func (r *Replica) advanceReads() {\n", "func (r *Replica) advanceReads() {\nif r.role() == wire.RoleSlave && r.reads.Ask(0) { r.reads.Answer(r.applied); r.readsApplied(); return }\n"},
 	}},
 	{"read without a lease", model(62), edits{
 		{"until := r.now.Add(time.Hour)", "until := r.now.Add(time.Hour)\nreturn until"},

@@ -8,14 +8,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Queue holds the ids of waiting reads. A slave asks the master for its commit number once for a batch of reads, called
-// a round. The zero value is an empty queue.
+// Queue holds the ids of waiting reads. They get their commit number in batches, called rounds: a slave asks the master,
+// and a master waits for its lease. The zero value is an empty queue.
 type Queue struct {
-	round   uint64   // the id of the newest round
-	asked   []uint64 // reads of the round that was sent to the master
-	at      time.Duration
-	next    []uint64 // reads that wait for the next round
-	granted []grant  // reads that have a commit number and wait until it is applied; ascending
+	round   uint64        // the id of the newest round
+	asked   []uint64      // reads of the outstanding round
+	at      time.Duration // when that round began
+	lastAt  time.Duration // when it was last asked for
+	next    []uint64      // reads that wait for the next round
+	granted []grant       // reads that have a commit number and wait until it is applied; ascending
 }
 
 type grant struct {
@@ -26,9 +27,6 @@ type grant struct {
 // Add queues a read for the next round.
 func (q *Queue) Add(id uint64) { q.next = append(q.next, id) }
 
-// Wait reports whether any read is waiting for the next request to the master.
-func (q *Queue) Wait() bool { return len(q.next) > 0 }
-
 // Asked returns the id of the round that the master has not answered yet, or 0.
 func (q *Queue) Asked() uint64 {
 	if len(q.asked) == 0 {
@@ -37,28 +35,26 @@ func (q *Queue) Asked() uint64 {
 	return q.round
 }
 
-// Ask moves all queued reads into a new round, for which the caller asks the master for its commit number. It returns
-// the round's id.
-func (q *Queue) Ask(now time.Duration) (round uint64) {
-	q.round++
-	q.asked = q.next
-	q.next = nil
-	q.at = now
-	return q.round
+// Ask moves all queued reads into a new round, unless one is outstanding. It reports whether one is outstanding then.
+func (q *Queue) Ask(now time.Duration) bool {
+	if len(q.asked) == 0 && len(q.next) > 0 {
+		q.round++
+		q.asked = q.next
+		q.next = nil
+		q.at = now
+		q.lastAt = now
+	}
+	return len(q.asked) > 0
 }
+
+// AskedAt returns a time at which all reads of the outstanding round had begun.
+func (q *Queue) AskedAt() time.Duration { return q.at }
 
 // Answer records the master's answer to the outstanding round. The round's reads then wait until the image has reached
 // record commit.
 func (q *Queue) Answer(commit record.Seq) {
 	q.granted = append(q.granted, grant{commit, q.asked})
 	q.asked = nil
-}
-
-// Grant makes all queued reads wait until the image has reached record commit. A master calls it instead of Ask,
-// because it knows the commit number itself.
-func (q *Queue) Grant(commit record.Seq) {
-	q.granted = append(q.granted, grant{commit, q.next})
-	q.next = nil
 }
 
 // Apply removes and returns the reads that may proceed now that the image has reached record applied.
@@ -77,11 +73,14 @@ func (q *Queue) Lost() {
 	q.round++
 }
 
-// Late requeues the outstanding round's reads if the master has not answered within the duration most.
-func (q *Queue) Late(now, most time.Duration) {
-	if len(q.asked) > 0 && now-q.at >= most {
-		q.Lost()
+// Late reports whether the caller must ask for the outstanding round again, because the last request has had no answer for
+// the duration most.
+func (q *Queue) Late(now, most time.Duration) bool {
+	late := len(q.asked) > 0 && now-q.lastAt >= most
+	if late {
+		q.lastAt = now
 	}
+	return late
 }
 
 // Restart requeues all reads, even those that already have a commit number. The next master may never reach that

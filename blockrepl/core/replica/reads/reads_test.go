@@ -32,13 +32,14 @@ func TestReadsAskAgainWhenTheMasterChanges(t *testing.T) {
 	q.Ask(0)
 	q.Answer(10)
 	q.Add(2)
-	old := q.Ask(0)
+	q.Ask(0)
+	old := q.Asked()
 	q.Add(3)
 	q.Restart()
 	if q.Asked() != 0 || len(q.Apply(10)) > 0 {
 		t.Error("something is left of the old master's rounds")
 	}
-	if round := q.Ask(0); round == old {
+	if q.Ask(0); q.Asked() == old {
 		t.Errorf("a late answer to round %d would count", old)
 	}
 	q.Answer(5)
