@@ -18,7 +18,7 @@ import (
 //
 // Operations are bounded by opsBytesMax, reads by readsMax and peer messages by inboxBytesMax. Beyond these bounds the
 // sender blocks or drops. Each disk goroutine posts only the highest number that it has completed. The other events are
-// few for each link, client or command.
+// few for each link, client or command, or one for each heartbeat period of a jammed link.
 type inbox struct {
 	wake chan struct{} // capacity 1: something was posted
 

@@ -59,7 +59,7 @@ func (l peerAdapter) InSync() []roster.Server {
 
 // Post spares a quiescent volume the news of a jam, since it has no timeout to stop, and a server may have thousands.
 func (l peerAdapter) Post(ev replica.Event) {
-	if _, jam := ev.(replica.Jammed); !jam || !l.v.published.wasQuiescent.Load() {
+	if _, jam := ev.(replica.Jammed); !jam || l.v.awake.Load() {
 		l.v.in.post(ev)
 	}
 }

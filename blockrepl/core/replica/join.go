@@ -334,6 +334,7 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 		return
 	}
 	p.joining = false
+	p.readRound = 0 // a slave that has opened the volume again counts its rounds anew
 	switch {
 	case !j.OK:
 		// Send the roster separately from the Join, because even a server that is being removed must accept it.

@@ -46,21 +46,24 @@ type Jammed struct {
 	For     time.Duration
 }
 
-// take stops the timeouts for the peer during the jam. It does not restart them, so a volume that hangs is still found
+// take stops the timers of the peer's silence during the jam. It does not restart them, so a volume that hangs is still found
 // in the moments between jams. Leases run on, since they do not depend on whether the peer is alive.
 func (ev Jammed) take(r *Replica) {
 	p := r.peer(ev.Peer)
 	if p == nil || p.session != ev.Session {
 		return
 	}
-	later := func(t Time) Time { return min(t.Add(ev.For), r.now) }
+	later := func(t Time) Time {
+		if t == 0 { // it has not happened
+			return 0
+		}
+		return min(t.Add(ev.For), r.now)
+	}
 	p.excusedTo = later(p.silentSince())
 	if a := &r.takeover; r.role() != wire.RoleMaster && p.id == r.hard.State.Master() {
 		a.ledAt = later(a.ledAt)
-		r.slave.stalledSince = 0
-		if a.lastBeat != 0 {
-			a.lastBeat = later(a.lastBeat)
-		}
+		a.lastBeat = later(a.lastBeat)
+		r.slave.stalledSince = later(r.slave.stalledSince)
 	}
 }
 

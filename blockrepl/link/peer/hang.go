@@ -9,7 +9,7 @@ import (
 )
 
 // Comes from: a server whose journal hangs, or answers again. Does: tells the peers, in a message that goes with the
-// link's heartbeat, so that no disk can delay it. Goes to: the peer's volumes, as replica.Hung.
+// link's next write or heartbeat, so that no disk can delay it. Goes to: the peer's volumes, as replica.Hung.
 
 // AnnounceHang tells all peers, including those that link later, for how long this server's journal has hung. 0 means
 // that the journal works. AnnounceHang does not block.
@@ -20,15 +20,13 @@ func (ls *Links) AnnounceHang(d time.Duration) {
 	}
 }
 
-// hangMessage returns a message that says how long this server's journal has hung, or nil if the peer already knows.
-// Only the link's watchdog calls hangMessage, and it must then send the message.
-func (l *Link) hangMessage() *wire.Hung {
-	d := l.links.hangsFor.Load()
-	if d == l.toldHang {
-		return nil
+// addHang adds a message to w that says how long this server's journal has hung, unless the peer already knows. The caller
+// holds l.writing.
+func (l *Link) addHang(w *wire.Writer) {
+	if d := l.links.hangsFor.Load(); d != l.toldHang {
+		l.toldHang = d
+		_ = w.Add(0, &wire.Hung{For: d}) // too small to exceed a limit
 	}
-	l.toldHang = d
-	return &wire.Hung{For: d}
 }
 
 // onHung tells the volumes that use the link that the peer's journal hangs, or works again.

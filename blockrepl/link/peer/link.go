@@ -40,7 +40,7 @@ type Link struct {
 	writing chan struct{} // capacity 1; held during a write
 	repace  chan struct{} // capacity 1; wakes the watchdog when the heartbeat period or the journal's state may have changed
 
-	toldHang int64  // the duration in the last wire.Hung that was sent; owned by the watchdog
+	toldHang int64  // the duration in the last wire.Hung that was sent; guarded by writing
 	untold   untold // owned by the watchdog
 
 	heartbeatMonitor heartbeatMonitor

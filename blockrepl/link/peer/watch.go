@@ -79,14 +79,10 @@ func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, jammed bo
 		l.Send(0, m)
 		return
 	}
-	hung := l.hangMessage()
 	sending.Go(func() {
 		defer func() { <-l.writing }()
 		var w wire.Writer
 		_ = w.Add(0, m) // a heartbeat is too small to exceed a limit
-		if hung != nil {
-			_ = w.Add(0, hung)
-		}
 		if _, err := l.write(&w, nil); err != nil {
 			l.Close(l.broke(err))
 		}

@@ -103,6 +103,7 @@ func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Reco
 // write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer. The
 // caller holds l.writing.
 func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
+	l.addHang(w)
 	l.heartbeatMonitor.writes.Add(1)
 	defer l.heartbeatMonitor.writes.Add(1)
 	var err error
