@@ -15,6 +15,7 @@ type handshake struct {
 	deadline time.Time
 	attached bool // negotiation succeeded
 	reply    []byte
+	asksName bool // the GO that is being answered requests NBD_INFO_NAME
 
 	metaSet    []string // the metadata contexts that SET_META_CONTEXT selected
 	metaExport string   // the export name for which metaSet was selected

@@ -82,6 +82,9 @@ func parseGo(data []byte) (g goRequest, ok bool) {
 	return g, validName(name)
 }
 
+// AsksName reports whether the client will be told Info.Name, because it has asked for it. Call it only from Exports.Open.
+func (c *Client) AsksName() bool { return c.conn != nil && c.conn.asksName }
+
 // optGo answers NBD_OPT_INFO and NBD_OPT_GO. A successful GO opens the export and begins the transmission phase.
 func (c *conn) optGo(opt uint32, data []byte) error {
 	g, ok := parseGo(data)
@@ -91,7 +94,9 @@ func (c *conn) optGo(opt uint32, data []byte) error {
 	s := c.session
 	var err error
 	if opt == proto.OptGo {
+		c.asksName = slices.Contains(g.infos, proto.InfoName)
 		err = c.open(g.name)
+		c.asksName = false
 		s = c.session
 	} else {
 		s.info, err = c.describe(g.name)

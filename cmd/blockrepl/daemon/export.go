@@ -162,6 +162,10 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
+	if isMovingMoment(t.Export.At) && !keepsFixedName(c, &t.Export) {
+		a, err := e.query(ctx, t.target, door.AskInfo)
+		return nil, info, cmp.Or(err, refuseMovingName(nbd.ErrNotPermitted, a.Info.Name))
+	}
 	var d volumeDisk
 	if t.failsOver() && !t.needsDoorToFence() {
 		d, info, err = e.openDirect(ctx, &t.Request, c)

@@ -100,7 +100,7 @@ func (e *exports) describeBackup(ctx context.Context, c *nbd.Client, name string
 }
 
 // openBackup implements Open for the export of a backup. The newest state and times such as -7d move, so a process that
-// may reconnect is bound to the state that it has got first.
+// may reconnect is bound to the state that it has got first. For other clients, see export_moving.go.
 func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (_ nbd.Disk, _ nbd.Info, err error) {
 	id, visible, err := e.processOf(c)
 	if err != nil {
@@ -120,16 +120,19 @@ func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (_
 		return nil, nbd.Info{}, err
 	}
 	pin := client.PinOf(b.info.Name)
+	team := door.TeamOf(b.Disk) // before the disk is wrapped
 	switch mayReconnect := r.Export.Reconnects || c.AsksBlockStatus(); {
 	case r.Export.At == pin:
 	case visible && mayReconnect:
 		t, err = e.bindToBackup(c, id, name, pin)
-	case r.Export.Reconnects:
-		err = fmt.Errorf("%w: this server cannot recognize the client when it reconnects, and the name may mean a later backup by then; open the export %s",
-			nbd.ErrNotPermitted, b.info.Name)
+	case keepsFixedName(c, &r.Export):
+	case c.AsksBlockStatus() && !r.Export.Reconnects: // nbdinfo --map negotiates just as QEMU does, but reads no data
+		b.Disk = mapOnly{b.Disk, b.info.Name}
+	default:
+		err = refuseMovingName(nbd.ErrNotPermitted, b.info.Name)
 	}
 	if err == nil {
-		err = e.register(ctx, c, &session{Request: r, backup: b.owner, team: door.TeamOf(b.Disk)})
+		err = e.register(ctx, c, &session{Request: r, backup: b.owner, team: team})
 	}
 	if err == nil && t != nil {
 		err = e.tenants.serve(t, true)

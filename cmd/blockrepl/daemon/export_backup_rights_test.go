@@ -48,6 +48,15 @@ func withTeamBackups(t *testing.T, f func(*testing.T, *servertest.Cluster, *expo
 	})
 }
 
+// openNewestBackup asks for the fixed name of a volume's newest backup, and opens that.
+func openNewestBackup(ctx context.Context, e *exports, c *nbd.Client, volume string) (nbd.Disk, nbd.Info, error) {
+	info, err := e.Describe(ctx, c, volume+"?backup")
+	if err != nil {
+		return nil, info, err
+	}
+	return e.Open(ctx, c, info.Name)
+}
+
 func wantBackupOf(t *testing.T, name string, disk nbd.Disk, err error) {
 	t.Helper()
 	got := make([]byte, len(name))
@@ -64,7 +73,7 @@ func TestOperatorOpensOnlyTheProjectsBackups(t *testing.T) {
 		ctx := t.Context()
 		holder := client.Holder{Cluster: "lab", Role: client.HolderOperator, Name: "ann"}
 		ann := &nbd.Client{TLSName: "ann", TLSCert: &x509.Certificate{SerialNumber: big.NewInt(1), URIs: holder.URLs([]string{"shop"})}}
-		foreign, info, err := e.Open(ctx, new(nbd.Client), "blog-db?backup")
+		foreign, info, err := openNewestBackup(ctx, e, new(nbd.Client), "blog-db")
 		wantBackupOf(t, "blog-db", foreign, err)
 		for _, name := range []string{"blog-db?backup", info.Name, strings.Replace(info.Name, "blog-db", "shop-db", 1)} {
 			if _, err := e.Describe(ctx, ann, name); !errors.Is(err, nbd.ErrNotPermitted) {
@@ -74,14 +83,14 @@ func TestOperatorOpensOnlyTheProjectsBackups(t *testing.T) {
 		c.Must(c.Operator(0).Remove(ctx, "shop-log", client.RemoveRequest{}))
 		var disk nbd.Disk
 		for _, name := range []string{"shop-db", "shop-app", "shop-log"} {
-			disk, _, err = e.Open(ctx, ann, name+"?backup")
+			disk, _, err = openNewestBackup(ctx, e, ann, name)
 			wantBackupOf(t, name, disk, err)
 		}
-		if _, _, err := e.Open(ctx, ann, "shop-web?backup"); err == nil || !strings.Contains(err.Error(), "project shop has 3 of the 6 backups") {
+		if _, _, err := openNewestBackup(ctx, e, ann, "shop-web"); err == nil || !strings.Contains(err.Error(), "project shop has 3 of the 6 backups") {
 			t.Errorf("a fourth backup gives %v", err)
 		}
 		disk.Close()
-		disk, _, err = e.Open(ctx, ann, "shop-web?backup")
+		disk, _, err = openNewestBackup(ctx, e, ann, "shop-web")
 		wantBackupOf(t, "shop-web", disk, err)
 	})
 }
@@ -93,7 +102,7 @@ func TestClientOnAnotherHostOpensBackupsOnlyIfTold(t *testing.T) {
 			if role != "" {
 				c.TLSName, c.TLSCert = "ann", &x509.Certificate{SerialNumber: big.NewInt(1), URIs: client.Holder{Cluster: "lab", Role: role, Name: "ann"}.URLs(projects)}
 			}
-			disk, _, err := e.Open(t.Context(), c, "shop-db?backup")
+			disk, _, err := openNewestBackup(t.Context(), e, c, "shop-db")
 			return disk, err
 		}
 		for _, role := range []string{"", client.HolderClient} {

@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -74,7 +75,7 @@ func rob(t *testing.T, writer, deleter, keys *minio.Client) (refused int) {
 // survive only because the server has extended their retention.
 func TestBackupsSurviveAThief(t *testing.T) {
 	t.Parallel()
-	need(t, "nbdcopy", "qemu-io", "dd")
+	need(t, "nbdcopy", "nbdinfo", "qemu-io", "dd")
 	store, keys := startLockedS3(t)
 	dir := t.TempDir()
 	content := func(s *server, export string) []byte {
@@ -123,10 +124,14 @@ func TestBackupsSurviveAThief(t *testing.T) {
 	}
 	run(b, "backup", "restore", "--all", "--as-of", hint[1])
 	run(b, "backup", "restore", "old", "--source", volumeName+"@monday", "--as-of", hint[1])
+	moving := fmt.Sprintf("nbd://%s/%s%%3Fbackup%%26as_of=%s", b.nbd, volumeName, hint[1])
+	tool(t, "nbdinfo", "--map", moving)
+	_, fixed, _ := strings.Cut(tool(t, "nbdinfo", moving), `export="`)
+	fixed, _, _ = strings.Cut(fixed, `"`)
 	for export, want := range map[string][]byte{
 		volumeName + "%3Freadonly": newest,
 		"old%3Freadonly":           monday,
-		fmt.Sprintf("%s%%3Fbackup%%26as_of=%s", volumeName, hint[1]): newest,
+		url.PathEscape(fixed):      newest,
 	} {
 		if !bytes.Equal(content(b, export), want) {
 			t.Errorf("%s has another content", export)
