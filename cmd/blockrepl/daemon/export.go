@@ -162,7 +162,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
-	if isMovingMoment(t.Export.At) && !keepsFixedName(c, &t.Export) {
+	if isMovingMoment(t.Export.At) && (t.Resends || t.Export.Reconnects) && !keepsFixedName(c, &t.Export) {
 		a, err := e.query(ctx, t.target, door.AskInfo)
 		return nil, info, cmp.Or(err, refuseMovingName(nbd.ErrNotPermitted, a.Info.Name))
 	}
@@ -190,9 +190,9 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 }
 
 // offer returns what the client is told of the export. A writer with the option "reconnects" is asked to use only one
-// connection, because each of its connections fences the older ones.
+// connection, because each of its connections fences the older ones. So is the reader of a moment that moves with time.
 func (t *target) offer(info nbd.Info) nbd.Info {
-	if t.Export.Reconnects && !info.ReadOnly {
+	if t.Export.Reconnects && !info.ReadOnly || isMovingMoment(t.Export.At) {
 		info.MultiConn = false
 	}
 	return info

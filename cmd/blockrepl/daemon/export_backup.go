@@ -99,8 +99,8 @@ func (e *exports) describeBackup(ctx context.Context, c *nbd.Client, name string
 	return b.info, nil
 }
 
-// openBackup implements Open for the export of a backup. The newest state and times such as -7d move, so a process that
-// may reconnect is bound to the state that it has got first. For other clients, see export_moving.go.
+// openBackup implements Open for the export of a backup. The newest state and times such as -7d move, so a process is
+// bound to the state that it has got first, until it disconnects. For other clients, see export_moving.go.
 func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (_ nbd.Disk, _ nbd.Info, err error) {
 	id, visible, err := e.processOf(c)
 	if err != nil {
@@ -121,11 +121,10 @@ func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (_
 	}
 	pin := client.PinOf(b.info.Name)
 	team := door.TeamOf(b.Disk) // before the disk is wrapped
-	switch mayReconnect := r.Export.Reconnects || c.AsksBlockStatus(); {
-	case r.Export.At == pin:
-	case visible && mayReconnect:
+	switch {
+	case r.Export.At == pin, keepsFixedName(c, &r.Export):
+	case visible:
 		t, err = e.bindToBackup(c, id, name, pin)
-	case keepsFixedName(c, &r.Export):
 	case c.AsksBlockStatus() && !r.Export.Reconnects: // nbdinfo --map negotiates just as QEMU does, but reads no data
 		b.Disk = mapOnly{b.Disk, b.info.Name}
 	default:

@@ -19,6 +19,7 @@ import (
 const (
 	optSetMetaContext = 10
 	infoName          = 1
+	flagMultiConn     = 1 << 8
 	cmdRead           = 0
 	cmdBlockStatus    = 7
 )
@@ -103,14 +104,17 @@ func TestUnknownClientReadsABackupOnlyByItsFixedName(t *testing.T) {
 }
 
 // Bug: each connection to vol0?at=-15m got another state, even those of one nbdcopy.
-func TestClientOpensAnEarlierMomentOnlyByAFixedName(t *testing.T) {
+func TestClientThatReconnectsOpensAnEarlierMomentOnlyByAFixedName(t *testing.T) {
 	withTeamBackups(t, func(t *testing.T, c *servertest.Cluster, e *exports) {
 		c.Must(c.Operator(0).Snapshot(t.Context(), "shop-db", client.SnapshotRequest{Name: "monday"}))
 		time.Sleep(time.Minute) // virtual time
 		then := time.Now().Add(-time.Second)
 		for _, moving := range []string{"shop-db?at=-1s", "shop-db?at=" + then.Format(time.TimeOnly)} {
 			fixed := likeNBDInfo.mustRead(t, e, moving).Export.Name
-			likeNBDClient.wantRefusal(t, e, moving, fixed)
+			if flags := likeNBDClient.mustRead(t, e, moving).Export.Flags; flags&flagMultiConn != 0 {
+				t.Errorf("%s offers several connections", moving)
+			}
+			likeNBDClient.wantRefusal(t, e, moving+"&reconnects", fixed)
 			likeQEMU.wantRefusal(t, e, moving, fixed)
 			likeQEMU.mustRead(t, e, fixed)
 		}
