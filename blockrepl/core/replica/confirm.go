@@ -104,7 +104,7 @@ func (r *Replica) awaitedBy(c *confirm) health.Reason {
 			return health.Because(health.WhySilent, p.id)
 		}
 	}
-	if !c.Master || r.leasedAt(c.since) {
+	if !c.Master || r.leased() {
 		return health.Reason{}
 	}
 	if why := r.obstacle(nil); why.Why != "" {

@@ -219,7 +219,7 @@ type Confirm struct {
 	Lease bool
 	ID    uint64
 	Wait  time.Duration // how long to wait for the other servers before the Confirm is refused
-	// Master also requires that the volume has a master whose lease reaches beyond the event.
+	// Master also requires that the volume has a master which holds its lease.
 	Master bool
 	// Apply is how long to wait, once the other servers have answered, until this server has applied every committed
 	// record. A timeout is not an error, because the image may be waiting for the space that the command frees.

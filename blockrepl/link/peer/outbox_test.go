@@ -67,7 +67,7 @@ func TestLinkReleasesALargeScratchBuffer(t *testing.T) {
 	ours, theirs := net.Pipe()
 	defer ours.Close()
 	go io.Copy(io.Discard, theirs)
-	l := &Link{server: new(server), conn: ours}
+	l := &Link{links: new(Links), server: new(server), conn: ours}
 	var flat []byte
 	for _, size := range []int{4096, record.MaxPayload, 4096} {
 		var w wire.Writer
