@@ -108,7 +108,7 @@ func (a *Archive) Chunk(ctx context.Context, sum Sum, lengthMax int) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-	if a.Key.Sum(b) != sum {
+	if !a.Key.IsNamed(b, sum) {
 		return nil, fmt.Errorf("%s: %w: it holds another chunk", name, objstore.ErrCorrupt)
 	}
 	return b, nil
@@ -123,7 +123,7 @@ func (a *Archive) chunkHashedOnce(ctx context.Context, sum Sum) ([]byte, error) 
 		return nil, err
 	}
 	err = a.Decoding.Do(ctx, ChunkBytes, func() (err error) {
-		if b, err = a.Key.unseal(kindChunk, name, b, ChunkBytes, false); err == nil && a.Key.Sum(b) != sum {
+		if b, err = a.Key.unseal(kindChunk, name, b, ChunkBytes, false); err == nil && !a.Key.IsNamed(b, sum) {
 			return objstore.ErrCorrupt
 		}
 		return err
@@ -140,6 +140,9 @@ func (a *Archive) PutBase(ctx context.Context, b *Base) error {
 	version := byte(frameVersion)
 	if b.Version == layeredVersion {
 		version = layeredFrame
+	}
+	if slices.ContainsFunc(b.Layers, func(l Layer) bool { return l.Renamed }) {
+		version = renamedFrame
 	}
 	// Overwrite a base of the same name. It is equivalent to b, but may be the damaged one that b replaces.
 	return a.putList(ctx, version, kindBase, a.BasePath(b.BaseName), b, list)

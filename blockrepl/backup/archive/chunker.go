@@ -67,7 +67,7 @@ type chunker struct {
 // CopyChunks uploads the content of src. The base becomes visible only with PutBase.
 func (a *Archive) CopyChunks(ctx context.Context, src Source, o CopyOptions) (*Base, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	k := &chunker{a: a, src: src, o: o, size: src.Size(), up: &uploads{objstore.NewRequests(), a, o.present}, savedAt: time.Now()}
+	k := &chunker{a: a, src: src, o: o, size: src.Size(), up: &uploads{Requests: objstore.NewRequests(), a: a, present: o.present}, savedAt: time.Now()}
 	k.index.up = k.up
 	b, err := k.run(ctx)
 	cancel()
@@ -349,6 +349,9 @@ func (k *chunker) save(ctx context.Context) error {
 	s.end = (k.done + BlockBytes - 1) / BlockBytes
 	s.Size = k.size
 	s.Below = k.plan.below
+	if k.up.renamed {
+		s.Version = renamedFrame
+	}
 	if err := k.o.save(ctx, &s); err != nil {
 		return err
 	}
@@ -375,6 +378,9 @@ func (k *chunker) resume(ctx context.Context) error {
 			if err := k.add(ctx, p, 0); err != nil {
 				return err
 			}
+		}
+		if s.Version == renamedFrame {
+			k.up.renamed = true
 		}
 		k.data += s.Data
 		k.done = s.end * BlockBytes

@@ -17,8 +17,9 @@ import (
 
 // StoredChunks is a listing of the chunks in a store.
 type StoredChunks struct {
-	list   []StoredChunk // ascending
-	layers map[Sum]error // the results of missingOf by Layer.Objects, because bases share most of their layers
+	list    []StoredChunk // ascending
+	layers  map[Sum]error // the results of missingOf by Layer.Objects, because bases share most of their layers
+	retired []Sum         // ascending; only reusableChunks sets it
 }
 
 // StoredChunk is what a listing says about a chunk.
@@ -97,7 +98,9 @@ func (s *StoredChunks) Find(sum Sum) StoredChunk {
 	return StoredChunk{}
 }
 
-func (s *StoredChunks) has(sum Sum) bool { return s.Find(sum).listed && !s.isBad(sum) }
+func (s *StoredChunks) has(sum Sum) bool {
+	return s.Find(sum).listed && !s.isBad(sum) && !s.isRetired(sum)
+}
 
 // isBad reports whether the store has a damaged or cold object for this chunk, which an upload must overwrite.
 func (s *StoredChunks) isBad(sum Sum) bool {
@@ -168,7 +171,7 @@ func (s *StoredChunks) missingOf(ctx context.Context, a *Archive, l Layer) error
 func (s *StoredChunks) lacks(sums ...Sum) error {
 	for _, sum := range sums {
 		switch c := s.Find(sum); {
-		case !c.listed:
+		case !c.listed || s.isRetired(sum):
 			return fmt.Errorf("%w: chunk %s", objstore.ErrMissing, sum)
 		case c.damaged:
 			return objstore.Absent(fmt.Sprintf("chunk %s: %v", sum, objstore.ErrCorrupt))
@@ -196,7 +199,7 @@ func ColdAsLost(err error) error {
 // complete checks that the store has all objects of a new base, because another server may have pruned while the lock
 // was not renewed. A listing may lag, so it asks for each object that is not listed.
 func (a *Archive) complete(ctx context.Context, b *Base) error {
-	present, err := a.StoredChunks(ctx)
+	present, err := a.reusableChunks(ctx)
 	if err != nil {
 		return err
 	}
@@ -207,6 +210,9 @@ func (a *Archive) complete(ctx context.Context, b *Base) error {
 	})
 	if err == nil {
 		err = objstore.Prefetch(ctx, unlisted, func(ctx context.Context, sum Sum) ([]byte, error) {
+			if present.isRetired(sum) {
+				return nil, present.lacks(sum)
+			}
 			return a.Store.GetRange(ctx, a.ChunkName(sum), 0, chunkMin)
 		}, func(Sum, []byte) error { return nil })
 	}

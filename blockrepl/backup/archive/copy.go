@@ -59,7 +59,7 @@ func (c *Copy) prepare(ctx context.Context) error {
 	c.bases = bases
 	c.history = u.History()
 	after := max(newest.From.Seq+1, c.history.lastBreak) - 1 // an attempt from before a break may have read wrong blocks
-	if c.present, err = u.Archive.StoredChunks(ctx); err != nil {
+	if c.present, err = u.Archive.reusableChunks(ctx); err != nil {
 		return err
 	}
 	if c.partial, err = u.Archive.unfinished(ctx, after, u.About().Size, u.isOnTimeline); err != nil {

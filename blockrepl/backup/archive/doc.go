@@ -28,6 +28,7 @@
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
 //	volumes/UUID/stretches/FROM-CHUNKS  a finished range of an unfinished base  finished_range.go
 //	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
+//	volumes/UUID/retired/RANDOM         names of chunks that no base may use    retired.go
 //	volumes/UUID/retained/UNTIL.MODE.…  notes what object lock protects         retention/retainer_pass.go
 //	volumes/UUID/pins/NUMBER-…          what a reader or a snapshot needs       readers.go, pins.go
 //
@@ -79,6 +80,10 @@
 //	directory  for each page: u64 start of its first run, u64 end of its last run, [32] sum
 //	objects    the [32] sums of the layer's packs, pages and directory, ascending; for audits and pruning
 //
+// A name whose deletion the store has not confirmed is retired: it stays on a list of [32] sums, and no base uses it again.
+// The same content then gets the next name that is not retired, counting up in the last four bytes of its sum, big-endian.
+// So readers compare only the first 28 bytes. Such a layer is renamed, and its bases and finished ranges have version 3.
+//
 // A base of version 1 lists whole chunks instead. Releases up to 0.6.0 have stored such bases. They are restored,
 // verified and pruned like any other, and the next base inherits their chunks as its first layer.
 //
@@ -86,10 +91,10 @@
 //
 // Little-endian.
 //
-//	 0  u32   magic "BRA" and the format version: 2 for a base with layers, otherwise 1
+//	 0  u32   magic "BRA" and the format version: 2 for a base with layers, 3 if one is renamed, otherwise 1
 //	 4  u8    1 manifest, 2 records, 3 base, 4 chunk, 5 lock, note or pin, 6 finished range, 7 description,
 //	          8 heartbeat of a volume or a server, 9 list of new volumes or a period's servers, 12 index, 20 checksums,
-//	          21 fragment
+//	          21 fragment, 22 retired names
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2, 2 zstd
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM
 //	 7  u8    zero

@@ -64,6 +64,10 @@ func (a *Archive) PutFinishedRange(ctx context.Context, s *finishedRange) error 
 	return a.putFinishedRange(ctx, s)
 }
 
+func (a *Archive) ReusableChunks(ctx context.Context) (*StoredChunks, error) {
+	return a.reusableChunks(ctx)
+}
+
 func (b *Base) Position() epochs.Position { return b.position() }
 
 func (c *Copy) Archive() *Archive { return c.a }
@@ -132,7 +136,7 @@ func (s *StoredChunks) IsBad(sum Sum) bool { return s.isBad(sum) }
 
 // MadeUpLayers stores the index and the checksums of a full volume, but no packs.
 func MadeUpLayers(b *testing.B, a *Archive, gib int64) ([]Layer, *sums.Tally) {
-	w := layerWriter{up: &uploads{objstore.NewRequests(), a, nil}}
+	w := layerWriter{up: &uploads{Requests: objstore.NewRequests(), a: a}}
 	r := rand.New(rand.NewPCG(1, 1))
 	volume := sums.NewTally()
 	list := make([]sums.Sum, ChunkBytes/BlockBytes)

@@ -15,7 +15,7 @@ import (
 
 // finishedRange is the saved progress of an unfinished base (full backup): the blocks [first, end) are uploaded.
 type finishedRange struct {
-	Version int   `json:"version"`
+	Version int   `json:"version"`    // layeredVersion, or renamedFrame if the layer is Renamed
 	Size    int64 `json:"size_bytes"` // of the volume
 	// Upto is the last record that may have affected these blocks.
 	Upto TimedPos `json:"upto"`
@@ -47,7 +47,7 @@ func parseFinishedRange(name string) (s *finishedRange, ok bool) {
 }
 
 func (a *Archive) putFinishedRange(ctx context.Context, s *finishedRange) error {
-	s.Version = layeredVersion
+	s.Version = max(s.Version, layeredVersion)
 	return a.putList(ctx, frameVersion, kindFinishedRange, objstore.Join(a.Dir(objstore.FinishedRangesDir), s.name()), s, s.packs)
 }
 
@@ -90,7 +90,7 @@ func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, 
 			if err != nil {
 				return nil, err
 			}
-			if s.Version != layeredVersion || s.Size > size {
+			if s.Version != layeredVersion && s.Version != renamedFrame || s.Size > size {
 				continue
 			}
 			ok, err := holds(s.Upto.Pos)

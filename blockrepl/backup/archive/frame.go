@@ -43,6 +43,7 @@ const (
 
 	kindIndex    kind = 12
 	kindFragment kind = 21
+	kindRetired  kind = 22
 )
 
 const (
@@ -50,6 +51,8 @@ const (
 	frameVersion = 1
 	// layeredFrame is the format version of a base with layers.
 	layeredFrame = 2
+	// renamedFrame is that of a base with a Renamed layer, whose objects release 0.6.0 would take for damaged ones.
+	renamedFrame = 3
 	frameHeader  = 48 // bytes before the content
 	saltBytes    = 32
 	cipherNone   = 0
@@ -71,6 +74,12 @@ func (k Key) Sum(chunk []byte) Sum {
 	m := hmac.New(sha256.New, k.derive(nil, "blockrepl archive chunk name"))
 	m.Write(chunk)
 	return Sum(m.Sum(nil))
+}
+
+// IsNamed reports whether name is one of the names of a chunk.
+func (k Key) IsNamed(chunk []byte, name Sum) bool {
+	sum := k.Sum(chunk)
+	return bytes.Equal(sum[:counterAt], name[:counterAt])
 }
 
 func (k Key) derive(salt []byte, use string) []byte {
@@ -173,7 +182,7 @@ func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) (
 	header := b[:frameHeader]
 	end := len(b) - sha256.Size
 	magic := binary.LittleEndian.Uint32(header)
-	if is == kindBase && header[3] == layeredFrame {
+	if is == kindBase && (header[3] == layeredFrame || header[3] == renamedFrame) {
 		magic = magic&0xffffff | frameVersion<<24
 	}
 	if magic&0xffffff == frameMagic&0xffffff && magic != frameMagic {

@@ -43,6 +43,8 @@ type Layer struct {
 	// Departure lists the extents in which the volume may differ from the source volume that it followed as a standby.
 	// It is set only in the first layer that is stored after the standby's activation.
 	Departure *Departure `json:"departure,omitempty"`
+	// Renamed is set if an object of the layer may have another name than its checksum, because that one was retired.
+	Renamed bool `json:"renamed,omitempty"`
 
 	chunks []Chunk // replaces the index in the only layer of a base of version 1
 }

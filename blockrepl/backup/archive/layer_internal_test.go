@@ -39,6 +39,13 @@ func TestBaseResumesOnALayerWithADeparture(t *testing.T) {
 	}
 }
 
+func TestResumedLayerStaysRenamed(t *testing.T) {
+	k := &chunker{up: new(uploads), o: CopyOptions{partial: &partial{finishedRanges: []*finishedRange{{Version: renamedFrame, end: 3}}}}}
+	if err := k.resume(t.Context()); err != nil || !k.up.renamed {
+		t.Errorf("renamed: %v, %v", k.up.renamed, err)
+	}
+}
+
 func TestImpossiblePagesAreRefused(t *testing.T) {
 	encode := func(sum Sum, extents ...record.Extent) []byte {
 		p := &Pack{Sum: sum}

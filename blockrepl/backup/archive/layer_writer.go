@@ -17,12 +17,17 @@ type uploads struct {
 	*objstore.Requests
 	a       *Archive
 	present *StoredChunks
+	renamed bool // as Layer.Renamed
 }
 
-// put starts the upload of p unless the store has it, and returns its sum. It calls sealed once it is done with p.
+// put starts the upload of p unless the store has it, and returns its name. It calls sealed once it is done with p.
 // reserve must precede it.
 func (u *uploads) put(ctx context.Context, p []byte, sealed func()) Sum {
 	sum := u.a.Key.Sum(p)
+	for u.present.isRetired(sum) {
+		sum = sum.next()
+		u.renamed = true
+	}
 	if u.present.has(sum) {
 		sealed()
 		return sum
@@ -100,7 +105,7 @@ func (w *layerWriter) putIndex(ctx context.Context, b []byte) (Sum, error) {
 }
 
 // finish stores the rest of the layer's index, waits for all uploads, and returns below with l appended. It sets l's
-// Directory and Objects. It does not append an empty layer.
+// Directory, Objects and Renamed. It does not append an empty layer.
 func (w *layerWriter) finish(ctx context.Context, below []Layer, l Layer) (_ []Layer, err error) {
 	if err := w.closePage(ctx); err != nil || len(w.directory) == 0 {
 		return below, err
@@ -114,5 +119,6 @@ func (w *layerWriter) finish(ctx context.Context, below []Layer, l Layer) (_ []L
 	if l.Objects, err = w.putIndex(ctx, encodeSums(w.objects)); err != nil {
 		return nil, err
 	}
+	l.Renamed = w.up.renamed
 	return append(slices.Clip(below), l), w.up.Wait()
 }

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
@@ -50,9 +49,6 @@ type Lock struct {
 	// at and taken are the time when the lock was acquired: at by the store's clock, taken by the local one.
 	at, taken time.Time
 
-	deletes  bool        // the holder deletes chunks, and will make no base under this lock
-	inFlight atomic.Bool // a deletion has failed, but may still take effect
-
 	// lapse is the store's time from which another server may have held the lock, or nil.
 	lapse *time.Time
 	// deleting is a semaphore with which concurrent deletions renew the lock one at a time.
@@ -63,21 +59,11 @@ type Lock struct {
 type lockJSON struct {
 	Server  string `json:"server"`
 	Seconds int    `json:"seconds,omitempty"` // LockFor; without it, release 0.6.0 respects the lock for 30 minutes
-	Deletes bool   `json:"deletes,omitempty"` // as Lock.deletes
 }
 
 // Lock locks the volume's archive for a server, or returns ErrLocked.
 func (a *Archive) Lock(ctx context.Context, server string) (*Lock, error) {
-	return acquireLock(ctx, &Lock{a: a, server: server})
-}
-
-// LockToDelete is Lock for a holder that announces from the start that it deletes chunks.
-func (a *Archive) LockToDelete(ctx context.Context, server string) (*Lock, error) {
-	return acquireLock(ctx, &Lock{a: a, server: server, deletes: true})
-}
-
-func acquireLock(ctx context.Context, l *Lock) (*Lock, error) {
-	l.deleting = make(chan struct{}, 1)
+	l := &Lock{a: a, server: server, deleting: make(chan struct{}, 1)}
 	if err := l.take(ctx); err != nil {
 		return nil, errors.Join(err, l.Release(ctx))
 	}
@@ -111,8 +97,8 @@ func (l *Lock) take(ctx context.Context) error {
 			ended = append(ended, name)
 		case server != l.server:
 			err = fmt.Errorf("%w: %s", ErrLocked, server)
-		default:
-			err = l.takeOver(ctx, name)
+		default: // the server has left it behind
+			err = l.release(ctx, name)
 		}
 		if err != nil {
 			return err
@@ -126,32 +112,11 @@ func (l *Lock) take(ctx context.Context) error {
 	return nil
 }
 
-// takeOver releases a valid lock that l's server has left behind, unless deletions under that lock could harm l's holder.
-func (l *Lock) takeOver(ctx context.Context, name string) error {
-	left, err := l.a.readLock(ctx, name)
-	if err != nil && !IsUnreadable(err) {
-		return err
-	}
-	if left.Deletes && !l.deletes {
-		return fmt.Errorf("%w: %s, whose last deletions may still take effect", ErrLocked, l.server)
-	}
-	return l.release(ctx, name)
-}
-
-func (a *Archive) readLock(ctx context.Context, name string) (l lockJSON, err error) {
-	name = objstore.Join(a.Dir(objstore.LocksDir), name)
-	b, err := a.Store.Get(ctx, name, objstore.ManifestBytes)
-	if err == nil {
-		err = openJSON(a.Key, kindLock, name, b, &l)
-	}
-	return l, err
-}
-
 func (l *Lock) path() string { return objstore.Join(l.a.Dir(objstore.LocksDir), l.name) }
 
 func (l *Lock) put(ctx context.Context) error {
 	began := time.Now()
-	b, err := l.a.sealJSON(kindLock, l.path(), lockJSON{l.server, int(LockFor.Seconds()), l.deletes})
+	b, err := l.a.sealJSON(kindLock, l.path(), lockJSON{l.server, int(LockFor.Seconds())})
 	if err == nil {
 		err = l.a.Store.Put(ctx, l.path(), b, false)
 	}
@@ -233,12 +198,8 @@ func (l *Lock) RenewUntil(ctx context.Context, ended <-chan struct{}) error {
 }
 
 // Release gives the lock up. If ctx ends, it still tries for releaseWait, because the lock of a server that stops would
-// delay the next server's base. If a deletion may still be in flight, the lock stays until it expires, because that
-// deletion could remove a chunk that the next base reuses.
+// delay the next server's base.
 func (l *Lock) Release(ctx context.Context) error {
-	if l.inFlight.Load() {
-		return nil
-	}
 	if ctx.Err() == nil {
 		if err := l.release(ctx, l.name); err == nil || ctx.Err() == nil {
 			return err

@@ -12,11 +12,10 @@ import (
 // the garbage was listed. Goes to: the store.
 //
 // Acquiring a lapsed lock again is not enough, because a base from the meantime may reuse chunks that were garbage before.
-// A request that is already on its way cannot be recalled. If it removes such a chunk, the servers' audit finds the loss.
+// A request that is already on its way cannot be recalled. So the names of chunks are retired first (retired.go).
 
 // ErrOvertaken means that a list of garbage is outdated.
-var ErrOvertaken = errors.New("the deletion of old backups has stopped, because its lock expired during a pause, and a server stored a base (full backup) meanwhile; " +
-	"the servers will check that base, or you can check it now with `blockrepl backup verify`")
+var ErrOvertaken = errors.New("the deletion of old backups has stopped, because its lock expired during a pause, and a server stored a base (full backup) meanwhile")
 
 // BeginPlanning forgets earlier lapses of the lock. Call it before listing the garbage.
 func (l *Lock) BeginPlanning(ctx context.Context) error {
@@ -26,34 +25,12 @@ func (l *Lock) BeginPlanning(ctx context.Context) error {
 	return err
 }
 
-// AnnounceDeletions notes in the stored lock that chunks are being deleted. If the lock is left behind, even its own server
-// then waits until it expires.
-func (l *Lock) AnnounceDeletions(ctx context.Context) error {
-	if l.deletes {
-		return nil
-	}
-	if err := l.mayDelete(ctx); err != nil { // the rewrite would hide a lapse
-		return err
-	}
-	l.deleting <- struct{}{}
-	defer func() { <-l.deleting }()
-	l.deletes = true
-	return l.rewrite(ctx)
-}
-
-// Delete deletes an object of a backup, and renews the lock. Calls may be concurrent.
+// Delete deletes an object of a backup, and renews the lock. Calls may be concurrent. Delete a chunk only within Retire.
 func (l *Lock) Delete(ctx context.Context, name string) error {
 	if err := l.mayDelete(ctx); err != nil {
 		return err
 	}
-	err := objstore.DeleteBackup(ctx, l.a.Store, name)
-	if err == nil {
-		return l.mayDelete(ctx) // a deletion that has come too late is no success
-	}
-	if !objstore.IsFinal(err) {
-		l.inFlight.Store(true)
-	}
-	return err
+	return objstore.DeleteBackup(ctx, l.a.Store, name)
 }
 
 // mayDelete returns an error unless the listed garbage may still be deleted. Every later call returns that error too.

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"encoding/binary"
 	"encoding/hex"
 	"fmt"
 	"math"
@@ -12,6 +13,15 @@ import (
 
 // Sum names a chunk by its content.
 type Sum [32]byte
+
+// counterAt is the offset of the bytes in which the names of one content differ.
+const counterAt = 28
+
+// next returns the name that the content gets if s is retired.
+func (s Sum) next() Sum {
+	binary.BigEndian.PutUint32(s[counterAt:], binary.BigEndian.Uint32(s[counterAt:])+1)
+	return s
+}
 
 func (s Sum) String() string { return hex.EncodeToString(s[:]) }
 

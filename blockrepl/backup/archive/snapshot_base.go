@@ -59,7 +59,7 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 	o.findParent = func(ctx context.Context, size int64) (*parent, error) {
 		return c.findParent(ctx, patient, size)
 	}
-	if o.present, err = a.StoredChunks(ctx); err != nil {
+	if o.present, err = a.reusableChunks(ctx); err != nil {
 		return err
 	}
 	base, err := patient.copyLocked(ctx, lock, c.Source, o)

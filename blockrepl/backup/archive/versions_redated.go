@@ -170,7 +170,8 @@ func (p *pastStore) seemsOlder(ctx context.Context, dir string, v, before objsto
 			return true, nil
 		}
 		b, err := a.read(ctx, kindChunk, objstore.Join(dir, v.Name), BaseBytes)
-		return err == nil && a.Key.Sum(b).String() == v.Name, err
+		sum, _ := ParseSum(v.Name)
+		return err == nil && a.Key.IsNamed(b, sum), err
 	case objstore.ManifestsDir, objstore.DescriptionsDir, objstore.SuccessorsDir, objstore.SettingsDir:
 		written, err := a.writtenAt(ctx, dir, v.Name)
 		if !replaces && IsUnreadable(err) { // the reader then names the cause, such as a wrong key

@@ -37,6 +37,8 @@ const (
 	VolumeHeartbeatsDir = "pulses"
 	// DamagedDir holds a marker for each chunk found to be damaged, so that the next base uploads it again.
 	DamagedDir = "damaged"
+	// RetiredDir lists the names of chunks whose deletion may still arrive, so that no base uses them.
+	RetiredDir = "retired"
 )
 
 // ManifestBytes bounds the size of a manifest.

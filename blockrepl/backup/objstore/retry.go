@@ -43,6 +43,14 @@ func (r refusal) Unwrap() error { return r.error }
 // pauseKey is the context key under which a call receives the store's Retry-After.
 type pauseKey struct{}
 
+type retriedKey struct{}
+
+// NoteRetries returns a context whose calls set retried before they are repeated. A failed attempt may take effect even
+// after its call has succeeded.
+func NoteRetries(ctx context.Context, retried *atomic.Bool) context.Context {
+	return context.WithValue(ctx, retriedKey{}, retried)
+}
+
 // retrying is a Store that retries failed calls.
 type retrying struct {
 	Store
@@ -113,6 +121,9 @@ func (p *retrying) retryResumable(ctx context.Context, do func(context.Context) 
 			return err
 		}
 		failed = true
+		if retried, ok := ctx.Value(retriedKey{}).(*atomic.Bool); ok {
+			retried.Store(true)
+		}
 		p.notify(err)
 		if !clock.Sleep(ctx, wait) {
 			return err

@@ -163,7 +163,7 @@ func (c *packComparer) isPresent(ctx context.Context, x archive.Piece) (bool, er
 			clear(into)
 		}
 	}
-	return c.key.Sum(c.buf[:x.Pack.Bytes]) == x.Pack.Sum, nil
+	return c.key.IsNamed(c.buf[:x.Pack.Bytes], x.Pack.Sum), nil
 }
 
 // dataFinder finds a volume's data in ascending ranges. It asks the volume once for a whole hole.

@@ -85,17 +85,7 @@ func TestPausedDeleterStopsOnlyIfABaseWasStoredMeanwhile(t *testing.T) {
 	}
 }
 
-func TestDeletionThatArrivesAfterANewBaseIsReported(t *testing.T) {
-	modeltest.InPrunable(t, func(t *testing.T, p *modeltest.Prunable) {
-		l, err := (&archive.Archive{Store: pausing{p.Memory, "delete", objstore.ChunksDir, func() { overtake(p) }}, Volume: modeltest.VolumeID}).Lock(t.Context(), "b")
-		p.Must(nil, err)
-		if err := l.Delete(t.Context(), p.Archive.ChunkName(p.Bases[0].Chunks[0].Sum)); !errors.Is(err, archive.ErrOvertaken) {
-			t.Errorf("got %v, want errOvertaken", err)
-		}
-	})
-}
-
-// Bug: the base that a late deletion had hit took the place of the older one, from which its moments were still restored.
+// Bug: a base that had lost a chunk took the place of the older one, from which its moments were still restored.
 func TestIncompleteBaseTakesNoPlaceOfAnOlderOne(t *testing.T) {
 	modeltest.InPrunable(t, func(t *testing.T, p *modeltest.Prunable) {
 		hit := p.Bases[1]

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/modeltest"
@@ -43,7 +42,7 @@ func (s stopping) Delete(ctx context.Context, name string) error {
 	return s.Store.Delete(ctx, name)
 }
 
-func TestInterruptedHolderKeepsItsLockOnlyIfItWasDeleting(t *testing.T) {
+func TestInterruptedHolderReleasesItsLock(t *testing.T) {
 	holders := map[string]func(context.Context, *archive.Archive) error{
 		"pruner": func(ctx context.Context, a *archive.Archive) error {
 			return retention.Begun(&retention.Pruner{Store: a.Store, Age: modeltest.OneDay}).PruneBackups(ctx, a, new(retention.Pruned))
@@ -56,61 +55,13 @@ func TestInterruptedHolderKeepsItsLockOnlyIfItWasDeleting(t *testing.T) {
 			return a.CopySnapshot(ctx, archive.SnapshotCopy{Server: "b"})
 		},
 	}
-	for _, c := range []struct {
-		holder, verb string
-		want         error
-	}{{"pruner", "list", nil}, {"pruner", "delete", archive.ErrLocked}, {"removal", "list", nil}, {"removal", "delete", archive.ErrLocked}, {"snapshot", "list", nil}} {
+	for _, c := range []struct{ holder, verb string }{{"pruner", "list"}, {"pruner", "delete"}, {"removal", "list"}, {"removal", "delete"}, {"snapshot", "list"}} {
 		p := modeltest.NewPrunable(t)
 		running, stop := context.WithCancel(t.Context())
 		stopped := holders[c.holder](running, &archive.Archive{Store: stopping{p.Memory, c.verb, stop}, Volume: modeltest.VolumeID})
-		if _, err := p.Archive.Lock(t.Context(), "c"); !errors.Is(stopped, context.Canceled) || !errors.Is(err, c.want) {
+		if _, err := p.Archive.Lock(t.Context(), "c"); !errors.Is(stopped, context.Canceled) || err != nil {
 			t.Errorf("%v: the holder got %v, and the next server %v", c, stopped, err)
 		}
-	}
-}
-
-// silentDeletions is a store that answers no deletion of a chunk.
-type silentDeletions struct{ objstore.Store }
-
-func (s silentDeletions) Delete(ctx context.Context, name string) error {
-	if strings.Contains(name, objstore.ChunksDir) {
-		return objstore.ErrSilent
-	}
-	return s.Store.Delete(ctx, name)
-}
-
-func TestNoServerBeginsABaseSoonAfterAnUnansweredDeletion(t *testing.T) {
-	ctx := t.Context()
-	remove := func(a *archive.Archive) error {
-		_, err := retention.RemoveUnneeded(ctx, a, "vol0", "b", retention.Keep{}, false)
-		return err
-	}
-	for name, deleter := range map[string]func(*archive.Archive) error{
-		"removal": remove,
-		"repeated removal": func(a *archive.Archive) error {
-			_ = remove(a)
-			return remove(a)
-		},
-		"pruning": func(a *archive.Archive) error {
-			l, err := a.Lock(ctx, "b")
-			if err != nil {
-				return err
-			}
-			_, err = retention.Prune(ctx, a, l, retention.Keep{Age: time.Second}, time.Now())
-			return errors.Join(err, l.Release(ctx))
-		},
-	} {
-		p := modeltest.NewPrunable(t)
-		if err := deleter(&archive.Archive{Store: silentDeletions{p.Memory}, Volume: modeltest.VolumeID}); !errors.Is(err, objstore.ErrSilent) {
-			t.Fatalf("%s: got %v, want ErrSilent", name, err)
-		}
-		for _, server := range []string{"b", "c"} {
-			if _, err := p.Archive.Lock(ctx, server); !errors.Is(err, archive.ErrLocked) {
-				t.Errorf("server %s after b's %s: got %v, want ErrLocked", server, name, err)
-			}
-		}
-		p.Memory.Age(archive.LockFor)
-		p.Must(p.Archive.Lock(ctx, "b"))
 	}
 }
 

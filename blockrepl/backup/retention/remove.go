@@ -14,7 +14,8 @@ import (
 // Comes from: the commands that remove backups, and the expiry of removed volumes. Does: deletes all objects of one
 // volume, unless somebody needs them. Goes to: the store.
 
-// removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks.
+// removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks. It lacks
+// objstore.RetiredDir, because the volume may be backed up again.
 var removalOrder = []string{objstore.BasesDir, objstore.FinishedRangesDir, objstore.IndexDir, objstore.SumsDir, objstore.SegmentsDir, objstore.ChunksDir, objstore.DamagedDir, objstore.VolumeHeartbeatsDir, objstore.RetainedDir, objstore.PinsDir}
 
 // Usage counts the objects of a volume, without its manifest, description and locks.
@@ -40,7 +41,7 @@ func (u *Usage) delete(ctx context.Context, list []doomed, remove func(context.C
 
 // UsageOf returns what RemoveUnneeded would delete.
 func UsageOf(ctx context.Context, a *archive.Archive) (Usage, error) {
-	return eachObject(ctx, a, removalOrder, func(string) error { return nil })
+	return eachObject(ctx, a, nil, removalOrder, func(context.Context, string) error { return nil })
 }
 
 // SilentFor is how long a volume of another cluster must have given no sign of life before it counts as gone.
@@ -105,7 +106,7 @@ func RemoveUnneeded(ctx context.Context, a *archive.Archive, name, server string
 // an error. It asks again once the bases are gone, for a reader that has come just before (see readers.go). The manifest
 // and the description go last, so that a repeated call still finds the volume by its name.
 func removeIf(ctx context.Context, a *archive.Archive, server string, check func(time.Time) error) (u Usage, err error) {
-	l, err := a.LockToDelete(ctx, server)
+	l, err := a.Lock(ctx, server)
 	if err != nil {
 		return u, err
 	}
@@ -116,7 +117,7 @@ func removeIf(ctx context.Context, a *archive.Archive, server string, check func
 			err = uncountedError{err}
 		}
 	}()
-	remove := func(name string) error {
+	remove := func(ctx context.Context, name string) error {
 		err := l.Delete(ctx, name)
 		mayHaveDeleted = mayHaveDeleted || !errors.Is(err, objstore.ErrUndeletable)
 		return err
@@ -125,7 +126,7 @@ func removeIf(ctx context.Context, a *archive.Archive, server string, check func
 		if err := check(l.Now()); err != nil {
 			return u, err
 		}
-		deleted, err := eachObject(ctx, a, dirs, remove)
+		deleted, err := eachObject(ctx, a, l, dirs, remove)
 		u.add(deleted)
 		if err != nil {
 			return u, err
@@ -140,25 +141,32 @@ func removeIf(ctx context.Context, a *archive.Archive, server string, check func
 	}
 	for _, name := range append(last, a.ManifestName(), a.DescriptionName()) {
 		if err == nil {
-			err = remove(name)
+			err = remove(ctx, name)
 		}
 	}
 	return u, err
 }
 
-// eachObject calls visit for each object in the volume's directories dirs, and counts those for which it succeeds.
-func eachObject(ctx context.Context, a *archive.Archive, dirs []string, visit func(name string) error) (u Usage, err error) {
+// eachObject calls visit for each object in the volume's directories dirs, and counts those for which it succeeds. l is
+// nil unless visit deletes.
+func eachObject(ctx context.Context, a *archive.Archive, l *archive.Lock, dirs []string, visit func(context.Context, string) error) (u Usage, err error) {
 	for _, dir := range dirs {
 		// List first, because a store need not list correctly while objects are deleted.
 		list, err := listDoomed(ctx, a.Store, a.Dir(dir), func(objstore.Object) bool { return true })
 		if err != nil {
 			return u, err
 		}
-		for _, o := range list {
-			if err := visit(o.name); err != nil {
-				return u, err
+		err = retire(ctx, l, list, func(ctx context.Context, batch []doomed) error {
+			for _, o := range batch {
+				if err := visit(ctx, o.name); err != nil {
+					return err
+				}
+				u.add(Usage{1, o.bytes})
 			}
-			u.add(Usage{1, o.bytes})
+			return nil
+		})
+		if err != nil {
+			return u, err
 		}
 	}
 	return u, nil

@@ -44,9 +44,6 @@ func (a *Archiver) notePruning(deleted int, err error) error {
 		a.v.Warn("expired backups stay in the archive", "archive", a.o.Store.String(), "err", err)
 		return nil
 	}
-	if deleted > 0 && err != nil { // the lock may have lapsed, and a late deletion may have hit another server's base
-		a.auditWanted.Store(true)
-	}
 	return err
 }
 

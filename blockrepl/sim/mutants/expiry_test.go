@@ -24,11 +24,14 @@ var expiry = area{"blockrepl/backup/retention", []mutation{
 
 // archiveLocks holds the rules by which locks and descriptions keep a deleter from the backups that others need.
 var archiveLocks = area{"blockrepl/backup/archive", []mutation{
-	{"unlock while deletions are in flight", test("TestInterruptedHolderKeepsItsLockOnlyIfItWasDeleting"), edits{
-		{"l.inFlight.Store(true)", "l.inFlight.Store(false)"},
+	{"use a name whose deletion is in flight", test("TestFrozenPrunerHitsNoLaterBase"), edits{
+		{"s != nil && contains(s.retired, sum)", "false"},
 	}},
-	{"begin a base beside the server's own late deletions", test("TestNoServerBeginsABaseSoonAfterAnUnansweredDeletion"), edits{
-		{"left.Deletes && !l.deletes", "left.Deletes && false"},
+	{"free a name whose deletion was retried", test("TestLateDeletionHitsNoLaterBase"), edits{
+		{"err != nil || retried.Load()", "err != nil"},
+	}},
+	{"publish a base whose chunks were retired during a pause", test("TestPausedServerPublishesNoBaseWithARetiredChunk"), edits{
+		{"return nil, present.lacks(sum)", "return nil, nil"},
 	}},
 	{"delete old garbage after another server's base", test("TestPausedDeleterStopsOnlyIfABaseWasStoredMeanwhile"), edits{
 		{"base.Time.After(*l.lapse)", "base.Time.IsZero()"},
