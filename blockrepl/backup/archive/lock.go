@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
@@ -54,6 +55,8 @@ type Lock struct {
 	// deleting is a semaphore with which concurrent deletions renew the lock one at a time.
 	deleting chan struct{}
 	stopped  error // why no further deletion may begin
+	// unconfirmed is set by an attempt to delete that may still take effect, although its call has returned.
+	unconfirmed atomic.Bool
 }
 
 type lockJSON struct {

@@ -30,7 +30,11 @@ func (l *Lock) Delete(ctx context.Context, name string) error {
 	if err := l.mayDelete(ctx); err != nil {
 		return err
 	}
-	return objstore.DeleteBackup(ctx, l.a.Store, name)
+	err := objstore.DeleteBackup(objstore.NoteRetries(ctx, &l.unconfirmed), l.a.Store, name)
+	if err != nil && !objstore.IsFinal(err) {
+		l.unconfirmed.Store(true)
+	}
+	return err
 }
 
 // mayDelete returns an error unless the listed garbage may still be deleted. Every later call returns that error too.

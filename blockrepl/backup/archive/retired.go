@@ -1,11 +1,11 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -20,8 +20,8 @@ import (
 const RetiredMax = 1000
 
 // Retire calls deleteAll, which deletes the named objects through l. It first retires the names of the chunks among them,
-// and frees these again if the store has confirmed each deletion at its first attempt.
-func (l *Lock) Retire(ctx context.Context, names []string, deleteAll func(context.Context) error) error {
+// and frees these again if the store has confirmed or refused each deletion at its first attempt.
+func (l *Lock) Retire(ctx context.Context, names []string, deleteAll func() error) error {
 	var list []byte
 	for _, name := range names {
 		if sum, ok := ParseSum(strings.TrimPrefix(name, l.a.Dir(objstore.ChunksDir)+"/")); ok {
@@ -29,7 +29,7 @@ func (l *Lock) Retire(ctx context.Context, names []string, deleteAll func(contex
 		}
 	}
 	if list == nil {
-		return deleteAll(ctx)
+		return deleteAll()
 	}
 	if err := l.mayDelete(ctx); err != nil {
 		return err
@@ -39,11 +39,12 @@ func (l *Lock) Retire(ctx context.Context, names []string, deleteAll func(contex
 	if err := l.a.Store.Put(ctx, name, l.a.Key.seal(kindRetired, name, record.CodecNone, list, len(list)), false); err != nil {
 		return err
 	}
-	var retried atomic.Bool
-	if err := deleteAll(objstore.NoteRetries(ctx, &retried)); err != nil || retried.Load() {
+	l.unconfirmed.Store(false)
+	err := deleteAll()
+	if l.unconfirmed.Load() {
 		return err
 	}
-	return objstore.DeleteLeftovers(ctx, l.a.Store, l.a.Dir(objstore.RetiredDir), id)
+	return cmp.Or(err, objstore.DeleteLeftovers(ctx, l.a.Store, l.a.Dir(objstore.RetiredDir), id))
 }
 
 // reusableChunks is like StoredChunks, for the holder of the lock who makes a base. Chunks with retired names count as

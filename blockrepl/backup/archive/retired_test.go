@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io/fs"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +19,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
+// answering answers the deletions of chunks with result, and deletes none.
+type answering struct {
+	objstore.Store
+	result error
+}
+
+func (s answering) Delete(ctx context.Context, name string) error {
+	if strings.Contains(name, "/"+objstore.ChunksDir+"/") {
+		return s.result
+	}
+	return s.Store.Delete(ctx, name)
+}
+
 // retireLayer begins to delete the objects of a layer. result is the store's answer, but nothing is deleted.
 func retireLayer(t *testing.T, a *archive.Archive, layer archive.Layer, result error) {
 	t.Helper()
@@ -28,11 +43,12 @@ func retireLayer(t *testing.T, a *archive.Archive, layer archive.Layer, result e
 	for _, sum := range sums {
 		names = append(names, a.ChunkName(sum))
 	}
-	l, err := a.Lock(t.Context(), "c")
+	deleter := &archive.Archive{Store: answering{a.Store, result}, Key: a.Key, Volume: a.Volume}
+	l, err := deleter.Lock(t.Context(), "c")
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = l.Retire(t.Context(), names, func(context.Context) error { return result })
+	err = l.Retire(t.Context(), names, func() error { return l.Delete(t.Context(), names[0]) })
 	if err := errors.Join(err, l.Release(t.Context())); !errors.Is(err, result) {
 		t.Fatalf("got %v, want %v", err, result)
 	}
@@ -57,11 +73,11 @@ func TestOnlyAnUnconfirmedDeletionRenamesChunks(t *testing.T) {
 	for i, step := range []struct {
 		result  error
 		version byte
-	}{{nil, 2}, {objstore.ErrSilent, 3}, {nil, 3}, {objstore.ErrSilent, 3}} {
+	}{{nil, 2}, {fs.ErrPermission, 2}, {objstore.ErrSilent, 3}, {nil, 3}, {objstore.ErrSilent, 3}} {
 		retireLayer(t, a, last.Layers[0], step.result)
 		b := rewrite(w)
 		shares := archive.SameContent(b.Layers[0], last.Layers[0])
-		if version := m.Objects[a.BasePath(b.BaseName)][3]; version != step.version || shares != (step.result == nil) {
+		if version := m.Objects[a.BasePath(b.BaseName)][3]; version != step.version || shares != (step.result != objstore.ErrSilent) {
 			t.Errorf("step %d: got version %d, want %d; the base shares its objects: %v", i, version, step.version, shares)
 		}
 		w.Check()

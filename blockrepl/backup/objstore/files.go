@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
@@ -87,7 +88,7 @@ func (f *files) put(dir, path string, b []byte, once bool, moved keepalive) erro
 		moved()
 	}
 	if err == nil {
-		err = tmp.Chmod(f.access() & 0o666)
+		err = errors.Join(tmp.Chmod(f.access()&0o666), f.passToOwner(tmp.Name()))
 	}
 	if err == nil {
 		err = tmp.Sync()
@@ -124,6 +125,11 @@ func (f *files) makeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err
 	}
+	for _, d := range made {
+		if err := f.passToOwner(d); err != nil {
+			return err
+		}
+	}
 	if mode := f.access(); mode != privateMode {
 		for _, d := range made { // override the umask
 			// ErrPermission means that another server has just created the directory.
@@ -137,6 +143,19 @@ func (f *files) makeDir(dir string) error {
 		if err := syncDir(dir); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// passToOwner gives what root has created to the archive's owner. Otherwise a command under sudo would leave objects that
+// the servers cannot read.
+func (f *files) passToOwner(path string) error {
+	var st syscall.Stat_t
+	if os.Geteuid() != 0 || syscall.Stat(f.root, &st) != nil {
+		return nil
+	}
+	if err := os.Lchown(path, int(st.Uid), int(st.Gid)); !errors.Is(err, fs.ErrPermission) { // NFS may deny that to root
+		return err
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/objstore"
@@ -163,6 +164,31 @@ func TestInvalidAddressesAreRefused(t *testing.T) {
 		}
 		if err != nil && strings.Contains(err.Error(), "sesame") {
 			t.Errorf("the error reveals the secret: %v", err)
+		}
+	}
+}
+
+// A prune under sudo must leave nothing that the servers cannot read.
+func TestRootCreatesObjectsForTheDirectorysOwner(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	const owner = 54321
+	dir := t.TempDir()
+	if err := os.Chown(dir, owner, owner); err != nil {
+		t.Fatal(err)
+	}
+	s, err := objstore.Open("file://" + dir)
+	if err == nil {
+		err = s.Put(t.Context(), "a/b/c", nil, true)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"a", "a/b", "a/b/c"} {
+		var st syscall.Stat_t
+		if err := syscall.Stat(filepath.Join(dir, name), &st); err != nil || st.Uid != owner || st.Gid != owner {
+			t.Errorf("%s belongs to %d:%d, %v", name, st.Uid, st.Gid, err)
 		}
 	}
 }

@@ -250,23 +250,23 @@ func (p *pruning) carryOut(ctx context.Context, g *garbage) error {
 	if err := p.deleteInOrder(ctx, g.records); err != nil {
 		return err
 	}
-	err = retire(ctx, p.lock, g.chunks, func(ctx context.Context, batch []doomed) error {
+	err = retire(ctx, p.lock, g.chunks, func(batch []doomed) error {
 		return p.deleted.delete(ctx, batch, p.deleteOne)
 	})
 	return cmp.Or(err, g.unswept)
 }
 
 // retire passes the objects in batches to deleteAll, within l.Retire. l is nil in a dry run.
-func retire(ctx context.Context, l *archive.Lock, list []doomed, deleteAll func(context.Context, []doomed) error) error {
+func retire(ctx context.Context, l *archive.Lock, list []doomed, deleteAll func([]doomed) error) error {
 	if l == nil {
-		return deleteAll(ctx, list)
+		return deleteAll(list)
 	}
 	for batch := range slices.Chunk(list, archive.RetiredMax) {
 		var names []string
 		for _, o := range batch {
 			names = append(names, o.name)
 		}
-		if err := l.Retire(ctx, names, func(ctx context.Context) error { return deleteAll(ctx, batch) }); err != nil {
+		if err := l.Retire(ctx, names, func() error { return deleteAll(batch) }); err != nil {
 			return err
 		}
 	}

@@ -156,7 +156,7 @@ func eachObject(ctx context.Context, a *archive.Archive, l *archive.Lock, dirs [
 		if err != nil {
 			return u, err
 		}
-		err = retire(ctx, l, list, func(ctx context.Context, batch []doomed) error {
+		err = retire(ctx, l, list, func(batch []doomed) error {
 			for _, o := range batch {
 				if err := visit(ctx, o.name); err != nil {
 					return err

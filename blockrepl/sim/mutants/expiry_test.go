@@ -28,7 +28,7 @@ var archiveLocks = area{"blockrepl/backup/archive", []mutation{
 		{"s != nil && contains(s.retired, sum)", "false"},
 	}},
 	{"free a name whose deletion was retried", test("TestLateDeletionHitsNoLaterBase"), edits{
-		{"err != nil || retried.Load()", "err != nil"},
+		{"objstore.NoteRetries(ctx, &l.unconfirmed)", "ctx"},
 	}},
 	{"publish a base whose chunks were retired during a pause", test("TestPausedServerPublishesNoBaseWithARetiredChunk"), edits{
 		{"return nil, present.lacks(sum)", "return nil, nil"},
