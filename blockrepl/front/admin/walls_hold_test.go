@@ -42,6 +42,7 @@ func TestAdminsHoldBindsAnOperator(t *testing.T) {
 			}
 			held(b.Remove(w.shop, "shop-db", client.RemoveRequest{DryRun: true}))
 			held(b.Remove(w.shop, "shop-db", client.RemoveRequest{}))
+			held(b.Remove(w.shop, "shop-db", client.RemoveRequest{AcceptLoss: true}))
 			w.Must(b.Snapshot(root, "shop-db", release))
 		}
 		w.Must(b.Snapshot(w.shop, "shop-db", client.SnapshotRequest{Name: "snap", Existing: true, Hold: true}))
