@@ -130,19 +130,20 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	next, b, err := s.decide(ctx, v, reached, &q, incomplete)
 	r = activation(v.Name(), v.UUID(), &next)
 	wrong := f.knownDifference(state)
+	doubt := f.doubtBranch(ctx, reached, answered)
+	if why := cmp.Or(doubt, wrong); why != "" && err == nil && !q.AcceptLoss {
+		err = fault.Because(client.CauseNeedsOverride, finding.Errorf("%w: %s; to go on with the standby's own state of %s: %v",
+			replica.ErrRefused, why, client.FormatTime(r.Time), finding.Run("backup activate", v.Name(), "--accept-loss")))
+	}
 	if wrong == "" && incomplete != errUnchecked.Error() {
 		wrong = f.pendingRepair(state, answered != nil)
 	}
-	if doubt := f.doubtBranch(ctx, reached, answered); doubt != "" {
+	if doubt != "" {
 		wrong = strings.TrimPrefix(wrong+"; "+doubt, "; ")
-		if err == nil && !q.AcceptLoss {
-			err = fault.Because(client.CauseNeedsOverride, finding.Errorf("%w: %s; to go on with the standby's own state of %s: %v",
-				replica.ErrRefused, doubt, client.FormatTime(r.Time), finding.Run("backup activate", v.Name(), "--accept-loss")))
-		}
 	} else if reached.Phase == writers.Following && reached.Has.Void {
 		wrong = strings.TrimPrefix(wrong+"; the source's records no longer continue the standby's state", "; ")
 	}
-	if wrong != "" { // no refusal, because the standby may be all that is left
+	if wrong != "" {
 		incomplete = strings.TrimPrefix(incomplete+"; "+wrong, "; ")
 	}
 	r.Incomplete = incomplete

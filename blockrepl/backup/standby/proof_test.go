@@ -180,7 +180,13 @@ func TestProofMendsAnIdleVolumeThatChangedWithoutARecord(t *testing.T) {
 			}
 		}
 		w.await("a warning at the standby", func() bool { return strings.Contains(b.status("db").Reason, "may be wrong") })
-		if r := b.activate(client.ActivateRequest{All: true, DryRun: true}); !strings.Contains(r[0].Incomplete, "differs") {
+		for _, dryRun := range []bool{true, false} {
+			r, err := b.operator().Activate(w.t.Context(), client.ActivateRequest{Volumes: []string{"db"}, DryRun: dryRun})
+			if !strings.Contains(fmt.Sprint(r.Volumes, err), "--accept-loss") || !b.volume("db").Standby().IsStandby() {
+				w.t.Fatalf("dry run %v: got %+v, %v; want a refusal", dryRun, r, err)
+			}
+		}
+		if r := b.activate(client.ActivateRequest{Volumes: []string{"db"}, AcceptLoss: true, DryRun: true}); !strings.Contains(r[0].Incomplete, "differs") {
 			t.Errorf("an activation would report %+v", r)
 		}
 		a.Kill(1) // the sender, which alone knows the wrong ranges

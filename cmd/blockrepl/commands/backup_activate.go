@@ -48,7 +48,7 @@ With --json, "incomplete" has the reason, and "wrong_blocks" is set if blocks ma
 A volume is superseded once its standby was activated elsewhere. If you activate a superseded
 volume with --accept-loss, it keeps its own content and accepts writes again. The volume that was
 activated elsewhere is then superseded instead. You also need --accept-loss if the source has
-another branch in the archive than the standby's.
+another branch in the archive than the standby's, or if the daily proof has found wrong blocks.
 
 EXAMPLES:
    blockrepl backup activate --all --dry-run
