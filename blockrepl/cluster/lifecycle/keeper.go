@@ -261,10 +261,7 @@ func (l *Volumes) dueTasks() (due []jobs.Due) {
 
 func (l *Volumes) runTask(ctx context.Context, c taskCause, users *oldNameUsers) error {
 	id := c.volume
-	l.mu.Lock()
-	commanded := l.busy[id.String()+"~"] != nil
-	l.mu.Unlock()
-	if commanded { // a command is running on the volume, and may make this work needless
+	if l.busy.IsHeld(id.String() + "~") { // a command is running on the volume, and may make this work needless
 		return nil
 	}
 	switch c.reconcileTask {

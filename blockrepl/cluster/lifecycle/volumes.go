@@ -1,7 +1,6 @@
 package lifecycle
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
@@ -181,12 +181,12 @@ type Volumes struct {
 	// nextSweep is when the keeper next compares all volumes with the directory, not only the changed ones.
 	nextSweep time.Time
 	lookups   disks.Lookups
+	busy      clock.Locks[string] // the names that commands have locked
 
 	mu      sync.Mutex // guards the fields below; never held while blocking
 	entries catalog
 	changed map[record.VolumeID]bool   // the volumes that have changed since the keeper's last run
 	lost    map[record.VolumeID]Lost   // volumes with a damaged entry
-	busy    map[string]chan struct{}   // names locked by a command; closed on release
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
 	refused map[record.VolumeID]string // why this member could not add the volume
 
@@ -207,8 +207,7 @@ func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 // New returns the Volumes for a server's catalog entries.
 func New(o Options, entries []datadir.Entry) *Volumes {
 	l := &Volumes{Options: o, entries: newCatalog(o.Data), changed: map[record.VolumeID]bool{}, lost: map[record.VolumeID]Lost{},
-		busy: map[string]chan struct{}{}, young: map[record.VolumeID]bool{},
-		refused: map[record.VolumeID]string{}, invited: map[record.VolumeID]time.Time{}}
+		young: map[record.VolumeID]bool{}, refused: map[record.VolumeID]string{}, invited: map[record.VolumeID]time.Time{}}
 	for _, e := range entries {
 		l.entries.put(e)
 	}
@@ -255,41 +254,18 @@ func (l *Volumes) Lost() map[record.VolumeID]Lost {
 
 // lockNames locks names for one command until done is called.
 func (l *Volumes) lockNames(ctx context.Context, names ...string) (done func(), err error) {
-	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	for {
-		l.mu.Lock()
-		var busy chan struct{}
-		for _, name := range names {
-			busy = cmp.Or(busy, l.busy[name])
-		}
-		if busy == nil {
-			break
-		}
-		l.mu.Unlock()
-		select {
-		case <-busy:
-		case <-ctx.Done():
-			return nil, fmt.Errorf("another command works on volume %s: %w", names[0], ctx.Err())
-		}
+	if done, err = l.busy.Lock(ctx, names...); err != nil {
+		return nil, fmt.Errorf("another command works on volume %s: %w", slices.Min(names), err)
 	}
+	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, lost := range l.lost {
 		if slices.Contains(names, lost.Name) {
+			done()
 			return nil, lost.Err
 		}
 	}
-	end := make(chan struct{})
-	for _, name := range names {
-		l.busy[name] = end
-	}
-	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		for _, name := range names {
-			delete(l.busy, name)
-		}
-		close(end)
-	}, nil
+	return done, nil
 }
 
 // Locked calls f while no command works on the volume of that name.

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
@@ -21,15 +22,15 @@ import (
 
 // New returns the Kind for NFS. A process needs only one.
 func New(log *slog.Logger) export.Kind {
-	return &kind{log: log, busy: map[string]chan struct{}{}, servers: map[string]*server{}}
+	return &kind{log: log, servers: map[string]*server{}}
 }
 
 type kind struct {
-	log *slog.Logger
+	log  *slog.Logger
+	busy clock.Locks[string] // by serial; held while a share's Start or Withdraw runs
 
-	mu      sync.Mutex               // guards the maps, which are by serial
-	busy    map[string]chan struct{} // closed when the share's running Start or Withdraw has ended
-	servers map[string]*server       // those that this process has started, wholly or in part
+	mu      sync.Mutex         // guards servers, which is by serial
+	servers map[string]*server // those that this process has started, wholly or in part
 }
 
 // shareDir is the directory of a share. The package's comment lists its entries.
@@ -156,37 +157,20 @@ func (k *kind) Withdraw(ctx context.Context, serial, dir string) error {
 // runAlone runs work after the share's earlier work has ended. It returns when ctx ends even if work has not, because a
 // system call that waits for the device cannot be interrupted. The share's next runAlone then waits for that work.
 func (k *kind) runAlone(ctx context.Context, serial string, work func() error) error {
-	ended := make(chan struct{})
-	for earlier := k.claim(serial, ended); earlier != nil; earlier = k.claim(serial, ended) {
-		select {
-		case <-earlier:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+	unlock, err := k.busy.Lock(ctx, serial)
+	if err != nil {
+		return context.Cause(ctx)
 	}
-	var err error
+	result := make(chan error, 1)
 	go func() {
-		err = work()
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		delete(k.busy, serial)
-		close(ended)
+		err := work()
+		unlock()
+		result <- err
 	}()
 	select {
-	case <-ended:
+	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-}
-
-// claim marks the share as busy and returns nil, or returns the channel of the work that keeps it busy.
-func (k *kind) claim(serial string, ended chan struct{}) chan struct{} {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	earlier := k.busy[serial]
-	if earlier == nil {
-		k.busy[serial] = ended
-	}
-	return earlier
 }
