@@ -124,7 +124,7 @@ func (r *rig) hasAddress() bool {
 
 func (r *rig) listen(namespace string) (listener net.Listener) {
 	r.Helper()
-	r.check(inNamespace(namespacePath(namespace), func() (err error) {
+	r.check(InNamespace(namespacePath(namespace), func() (err error) {
 		listener, err = net.Listen("tcp", fmt.Sprint(":", serverPort))
 		return err
 	}))

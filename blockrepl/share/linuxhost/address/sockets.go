@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inNamespace calls do on a thread in the network namespace at path, or directly if path is "". A socket that do opens
-// stays in that namespace. The error wraps fs.ErrNotExist if there is no such namespace.
-func inNamespace(path string, do func() error) error {
+// InNamespace calls do on a thread of its own in the network namespace at path, or directly if path is "". A socket that
+// do opens stays in that namespace. The error wraps fs.ErrNotExist if there is no such namespace.
+func InNamespace(path string, do func() error) error {
 	if path == "" {
 		return do()
 	}
@@ -26,42 +26,37 @@ func inNamespace(path string, do func() error) error {
 		return fmt.Errorf("open the network namespace %s: %w", path, err)
 	}
 	defer target.Close()
-	result := make(chan error)
-	go func() { result <- visit(target, do) }()
-	return <-result
+	return OnOwnThread(func() error {
+		err := netns.Set(target)
+		if errors.Is(err, unix.EINVAL) { // the file is only the mount point that the namespace had
+			err = fs.ErrNotExist
+		}
+		if err != nil {
+			return fmt.Errorf("enter the share's network namespace: %w", err)
+		}
+		return do()
+	})
 }
 
-// visit needs a goroutine of its own. If the thread cannot return to its namespace, it stays locked, and so ends with
-// that goroutine.
-func visit(target netns.NsHandle, do func() error) error {
-	runtime.LockOSThread()
-	if unix.Gettid() == unix.Getpid() { // /proc/self shows this thread's namespace, so keep it occupied and use another
+// OnOwnThread runs work on a thread that ends afterwards, so work may change the thread's namespaces and root directory.
+func OnOwnThread(work func() error) error {
+	result := make(chan error, 1)
+	go func() {
+		runtime.LockOSThread()
+		if unix.Gettid() != unix.Getpid() {
+			result <- work()
+			return
+		}
+		// The main thread never ends, and /proc/self describes it. While it is locked here, work gets another thread.
 		defer runtime.UnlockOSThread()
-		result := make(chan error)
-		go func() { result <- visit(target, do) }()
-		return <-result
-	}
-	home, err := netns.Get()
-	if err != nil {
-		runtime.UnlockOSThread()
-		return fmt.Errorf("open this process's network namespace: %v", err) // not wrapped, because the target does exist
-	}
-	defer home.Close()
-	err = netns.Set(target)
-	if err == nil {
-		err = do()
-	} else if errors.Is(err, unix.EINVAL) { // the file is only the mount point that the namespace had
-		err = fmt.Errorf("enter the share's network namespace: %w", fs.ErrNotExist)
-	}
-	if netns.Set(home) == nil {
-		runtime.UnlockOSThread()
-	}
-	return err
+		result <- OnOwnThread(work)
+	}()
+	return <-result
 }
 
 // Dial connects to a server in the network namespace at the path namespace, or in the host's if that is "".
 func Dial(ctx context.Context, namespace string, server netip.AddrPort) (conn *net.TCPConn, err error) {
-	err = inNamespace(namespace, func() (err error) {
+	err = InNamespace(namespace, func() (err error) {
 		// For one numeric address, the dialer opens its socket on the calling thread.
 		conn, err = new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, server)
 		return err

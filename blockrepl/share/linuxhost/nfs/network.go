@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/address"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -22,19 +23,19 @@ type network struct {
 }
 
 // makeNetwork takes the share's address, which is not valid for a share with a port.
-func makeNetwork(dir shareDir, address netip.Addr) (*network, error) {
+func makeNetwork(dir shareDir, ip netip.Addr) (*network, error) {
 	n := &network{}
-	err := onOwnThread(func() (err error) {
+	err := address.OnOwnThread(func() (err error) {
 		if err := enterNewNamespace(dir); err != nil {
 			return err
 		}
-		if address.IsValid() {
-			if err := ownAllAddresses(address); err != nil {
+		if ip.IsValid() {
+			if err := ownAllAddresses(ip); err != nil {
 				return err
 			}
 		}
 		table := "/proc/thread-self/net/tcp"
-		if address.Is6() {
+		if ip.Is6() {
 			table += "6"
 		}
 		n.sockets, err = os.Open(table)

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/address"
 	"golang.org/x/sys/unix"
 )
 
@@ -96,7 +97,7 @@ func listen(address netip.AddrPort) (socket int, err error) {
 func startThreads(dir shareDir, name string) error {
 	nfsdMutex.Lock()
 	defer nfsdMutex.Unlock()
-	return onOwnThread(func() error {
+	return address.OnOwnThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWUTS); err != nil {
 			return os.NewSyscallError("unshare", err)
 		}

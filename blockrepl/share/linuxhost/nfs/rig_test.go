@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/address"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 	"github.com/vishvananda/netlink"
@@ -255,7 +256,7 @@ func (c testClient) tryMount(s *testShare, options string) (string, error) {
 	if server.Is6() {
 		options += ",proto=tcp6"
 	}
-	return path, onOwnThread(func() error {
+	return path, address.OnOwnThread(func() error {
 		if c.namespace != "" {
 			namespace, err := os.Open(c.namespace)
 			if err != nil {

@@ -4,40 +4,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/address"
 	"golang.org/x/sys/unix"
 )
 
-// onOwnThread runs work on a thread that ends afterwards, so work may change the thread's namespaces and root directory.
-func onOwnThread(work func() error) error {
-	result := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() != unix.Getpid() {
-			result <- work()
-			return
-		}
-		// The main thread never ends, and /proc/self describes it. While it is locked here, work gets another thread.
-		defer runtime.UnlockOSThread()
-		result <- onOwnThread(work)
-	}()
-	return <-result
-}
-
 // inNamespace runs work on a thread of its own in the share's network namespace.
 func inNamespace(dir shareDir, work func() error) error {
-	namespace, err := os.Open(dir.namespace())
-	if err != nil {
-		return err
-	}
-	defer namespace.Close()
-	return onOwnThread(func() error {
-		if err := unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("enter the network namespace %s: %w", dir.namespace(), err)
-		}
-		return work()
-	})
+	return address.InNamespace(dir.namespace(), work)
 }
 
 // isMountPoint reports whether another file system is mounted at the directory path. It never waits for a device.
