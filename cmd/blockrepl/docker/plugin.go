@@ -10,11 +10,13 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/nbd"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 )
 
@@ -125,21 +127,11 @@ func listen(path string) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
 	}
-	if c, err := net.Dial("unix", path); err == nil {
-		c.Close()
+	ln, err := nbd.ListenUnix(nbd.UnixSocket{Path: path, UID: -1, GID: -1})
+	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("another plugin listens on %s", path)
 	}
-	if info, err := os.Lstat(path); err == nil && info.Mode()&os.ModeSocket != 0 {
-		_ = os.Remove(path) // Listen reports a failure
-	}
-	ln, err := net.Listen("unix", path)
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(err, ln.Close())
-	}
-	return ln, nil
+	return ln, err
 }
 
 func checkName(name string) error {
