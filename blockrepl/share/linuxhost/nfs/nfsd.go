@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/address"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/portal"
 	"golang.org/x/sys/unix"
 )
 
@@ -71,23 +72,11 @@ func addListener(dir shareDir, address netip.AddrPort) error {
 }
 
 func listen(address netip.AddrPort) (socket int, err error) {
-	family := unix.AF_INET6
-	var local unix.Sockaddr = &unix.SockaddrInet6{Addr: address.Addr().As16(), Port: int(address.Port())}
-	if address.Addr().Is4() {
-		family = unix.AF_INET
-		local = &unix.SockaddrInet4{Addr: address.Addr().As4(), Port: int(address.Port())}
-	}
-	if socket, err = unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, unix.IPPROTO_TCP); err != nil {
+	socket, err = portal.Bind(address, func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_FREEBIND, 1) })
+	if err != nil {
 		return 0, err
 	}
-	err = unix.SetsockoptInt(socket, unix.SOL_IP, unix.IP_FREEBIND, 1)
-	if err == nil {
-		err = unix.Bind(socket, local)
-	}
-	if err == nil {
-		err = unix.Listen(socket, unix.SOMAXCONN)
-	}
-	if err != nil {
+	if err = unix.Listen(socket, unix.SOMAXCONN); err != nil {
 		unix.Close(socket)
 	}
 	return socket, err

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/configfs"
+	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/portal"
 	"github.com/blockrepl/blockrepl/blockrepl/share/notice"
 )
 
@@ -91,7 +92,7 @@ func (k *kind) removePort(made inventory, serial string) error {
 // checkPortIsFree returns an error if something listens where the share would, which usually is an NVMe target at all of
 // this host's addresses. That target would answer the share's hosts with "do not retry" as soon as the address appears.
 func checkPortIsFree(address netip.Addr) error {
-	err := tryBind(address)
+	err := portal.TryBind(listenAddress(address))
 	if errors.Is(err, unix.EADDRINUSE) {
 		return fmt.Errorf("another program or NVMe target listens at %s, or at port %d of all addresses; give it an address of its own", listenAddress(address), tcpPort)
 	}
@@ -99,26 +100,4 @@ func checkPortIsFree(address netip.Addr) error {
 		return fmt.Errorf("find out whether %s is free: %w", listenAddress(address), err)
 	}
 	return nil
-}
-
-// tryBind binds a socket and closes it. The address may be absent, and connections that linger there do not count.
-func tryBind(address netip.Addr) error {
-	family := unix.AF_INET6
-	var at unix.Sockaddr = &unix.SockaddrInet6{Addr: address.As16(), Port: tcpPort}
-	if address.Is4() {
-		family = unix.AF_INET
-		at = &unix.SockaddrInet4{Addr: address.As4(), Port: tcpPort}
-	}
-	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
-		return err
-	}
-	if err := unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_FREEBIND, 1); err != nil {
-		return err
-	}
-	return unix.Bind(fd, at)
 }

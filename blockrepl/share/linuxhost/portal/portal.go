@@ -56,21 +56,36 @@ func setListenerOptions(fd int) error {
 
 // CheckFree returns an error if Listen would fail. It only binds a socket, which hinders nobody.
 func (p Portal) CheckFree() error {
-	family := unix.AF_INET6
-	var name unix.Sockaddr = &unix.SockaddrInet6{Addr: p.Address.Addr().As16(), Port: int(p.Address.Port())}
-	if p.Address.Addr().Is4() {
-		family = unix.AF_INET
-		name = &unix.SockaddrInet4{Addr: p.Address.Addr().As4(), Port: int(p.Address.Port())}
-	}
-	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return p.explain(err)
-	}
-	defer unix.Close(fd)
-	if err := errors.Join(setListenerOptions(fd), unix.Bind(fd, name)); err != nil {
+	if err := TryBind(p.Address); err != nil {
 		return p.explain(err)
 	}
 	return nil
+}
+
+// TryBind binds a socket and closes it. The address may be absent, and connections that linger there do not count.
+func TryBind(address netip.AddrPort) error {
+	fd, err := Bind(address, setListenerOptions)
+	if err == nil {
+		unix.Close(fd)
+	}
+	return err
+}
+
+// Bind returns a TCP socket that prepare has set up, and that is bound to address.
+func Bind(address netip.AddrPort, prepare func(fd int) error) (fd int, err error) {
+	family := unix.AF_INET6
+	var name unix.Sockaddr = &unix.SockaddrInet6{Addr: address.Addr().As16(), Port: int(address.Port())}
+	if address.Addr().Is4() {
+		family = unix.AF_INET
+		name = &unix.SockaddrInet4{Addr: address.Addr().As4(), Port: int(address.Port())}
+	}
+	if fd, err = unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0); err != nil {
+		return 0, err
+	}
+	if err = errors.Join(prepare(fd), unix.Bind(fd, name)); err != nil {
+		unix.Close(fd)
+	}
+	return fd, err
 }
 
 func (p Portal) explain(err error) error {
