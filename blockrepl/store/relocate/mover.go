@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal"
@@ -283,18 +284,11 @@ func (m *Mover) updateLocked(copies []Copy, draining []string, known []*transfer
 	}
 	// Moves for which no disk fitted come last, because their copies are leaving the server, and must not take the
 	// space of a copy that was to stay.
-	slices.SortStableFunc(waiting, func(a, b *transfer) int { return cmp.Compare(a.leaves(), b.leaves()) })
+	slices.SortStableFunc(waiting, func(a, b *transfer) int { return order.Flags(a.noDisk != nil, b.noDisk != nil) })
 	return waiting
 }
 
 func (j *transfer) isOf(c *Copy) bool { return j.Disk == c.Disk && j.LogTo == c.LogTo }
-
-func (j *transfer) leaves() int {
-	if j.noDisk != nil {
-		return 1
-	}
-	return 0
-}
 
 // superviseLocked cancels the attempts whose target has become unfit, and counts the others.
 func (m *Mover) superviseLocked(disks []placement.Disk) (running int) {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/order"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -129,13 +130,7 @@ func (n *Networks) find(share netip.Prefix, link string) (Network, error) {
 
 // comparePreference prefers a link with a carrier, and then the longer prefix.
 func comparePreference(a, b Network) int {
-	if a.Carrier == b.Carrier {
-		return cmp.Compare(a.Own.Bits(), b.Own.Bits())
-	}
-	if a.Carrier {
-		return 1
-	}
-	return -1
+	return cmp.Or(order.Flags(a.Carrier, b.Carrier), cmp.Compare(a.Own.Bits(), b.Own.Bits()))
 }
 
 func networkOf(own assigned) (Network, error) {
