@@ -39,7 +39,7 @@ func List(ctx context.Context, a *client.Client, dirs []string) (Listing, error)
 		list.Incomplete = append(list.Incomplete, "a certificate that was made offline is missing until its first use: to see those, run this as root on the host that has the CA, or name its directory with --dir")
 	}
 	var st client.ClusterStatus
-	revoked, err := Revocations(ctx, a)
+	revoked, err := a.Revocations(ctx)
 	if err == nil {
 		st, err = a.ClusterStatus(ctx, "")
 	}

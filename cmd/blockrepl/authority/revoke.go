@@ -19,7 +19,7 @@ import (
 // Revoke has the cluster refuse a holder's certificates. If q has no role, it revokes a person or a client in all roles,
 // because neither the certificates in dir nor the cluster's list can show that the holder has no further one.
 func Revoke(ctx context.Context, a *client.Client, dir string, q client.RevokeRequest) (r client.RevokeReport, err error) {
-	known, err := Revocations(ctx, a)
+	known, err := a.Revocations(ctx)
 	if err != nil {
 		return r, err
 	}
@@ -55,17 +55,6 @@ func Revoke(ctx context.Context, a *client.Client, dir string, q client.RevokeRe
 		r.Unseen = false
 	}
 	return r, nil
-}
-
-// Revocations fetches the cluster's list of revoked certificates. If the server does not support the request, the error
-// says what to do.
-func Revocations(ctx context.Context, a *client.Client) ([]client.Revocation, error) {
-	list, err := a.Revocations(ctx)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
-		e.Text = "this address knows no revocations: " + e.Text
-		e.Next = "upgrade the server, or ask another server at its admin address"
-	}
-	return list, err
 }
 
 // knownHolders maps the name of each known certificate holder to its roles. It merges the servers, the cluster's list, the

@@ -133,7 +133,7 @@ func showAffected(w io.Writer, r *client.RevokeReport) {
 }
 
 func certRevoked(ctx context.Context, c *cli.Context, a *client.Client) error {
-	list, err := authority.Revocations(ctx, a)
+	list, err := a.Revocations(ctx)
 	switch {
 	case err != nil:
 		return err
