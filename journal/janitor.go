@@ -173,28 +173,21 @@ func (w *janitor) stop() {
 	<-w.done
 }
 
-func (w *janitor) wake() {
+// notify leaves a signal in c, unless one waits there.
+func notify(c chan<- struct{}) {
 	select {
-	case w.signal <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
+
+func (w *janitor) wake() { notify(w.signal) }
 
 // noteTables tells the janitor that pebble's tables have changed, so that it soon frees or merges some (thinTables).
-func (w *janitor) noteTables() {
-	select {
-	case w.tablesChanged <- struct{}{}:
-	default:
-	}
-}
+func (w *janitor) noteTables() { notify(w.tablesChanged) }
 
 // noteUse tells the janitor that the journal is not idle.
-func (w *janitor) noteUse() {
-	select {
-	case w.used <- struct{}{}:
-	default:
-	}
-}
+func (w *janitor) noteUse() { notify(w.used) }
 
 // idle reports whether the journal has been unused for idleAfter.
 func (w *janitor) idle() bool {
@@ -207,12 +200,7 @@ func (w *janitor) idle() bool {
 }
 
 // askForFlush has the janitor flush the memtable before it is full. It does not wait.
-func (w *janitor) askForFlush() {
-	select {
-	case w.flushAsked <- struct{}{}:
-	default:
-	}
-}
+func (w *janitor) askForFlush() { notify(w.flushAsked) }
 
 // flushed counts a flush of pebble's memtable, and wakes the janitor. Pebble calls it at the end of each flush.
 func (w *janitor) flushed() {
