@@ -62,6 +62,9 @@ func (t *Tally) Add(team string, n int) {
 // Of returns the count of a team.
 func (t *Tally) Of(team string) int { return t.of[team] }
 
+// All returns what all teams hold together.
+func (t *Tally) All() int { return t.all }
+
 // Check is Limit.Check for these counts.
 func (t *Tally) Check(l Limit, team string) error { return l.Check(team, t.of[team], t.all) }
 

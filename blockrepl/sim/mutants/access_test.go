@@ -6,7 +6,7 @@ var localUsers = area{"cmd/blockrepl/loopback", []mutation{
 		{"a.Inode == 0 || ", ""},
 	}},
 	{"let one user hold any number of refused connections", test("TestRefusedUserCannotCrowdOthersOut"), edits{
-		{" || l.aside[uid]+n > asidePerUser", ""},
+		{" || l.aside.Of(user)+n > asidePerUser", ""},
 	}},
 }}
 

@@ -41,10 +41,9 @@ type remoteListener struct {
 	closed chan struct{}
 	once   sync.Once
 
-	mu     sync.Mutex
-	open   map[client.Holder]int // the connections of each share, including those queued in conns
-	others int                   // the sum of open without adminsShare
-	teams  fair.Tally            // the same connections, by the projects of their certificates
+	mu    sync.Mutex
+	open  map[client.Holder]int // the connections of each share, including those queued in conns
+	teams fair.Tally            // those of open without adminsShare, by the projects of their certificates
 }
 
 func newRemoteListener() *remoteListener {
@@ -93,7 +92,7 @@ func (d *remoteListener) enter(c remoteConn) bool {
 	share := c.share()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.open[share] == remoteShareMax || share != adminsShare && d.others == remoteOthersMax {
+	if d.open[share] == remoteShareMax || share != adminsShare && d.teams.All() == remoteOthersMax {
 		return false
 	}
 	if share != adminsShare && d.teams.Check(fair.Limit{Max: remoteOthersMax}, c.team()) != nil {
@@ -101,7 +100,6 @@ func (d *remoteListener) enter(c remoteConn) bool {
 	}
 	d.open[share]++
 	if share != adminsShare {
-		d.others++
 		d.teams.Add(c.team(), 1)
 	}
 	return true
@@ -117,7 +115,6 @@ func (d *remoteListener) leave(c remoteConn) {
 		delete(d.open, share)
 	}
 	if share != adminsShare {
-		d.others--
 		d.teams.Add(c.team(), -1)
 	}
 }

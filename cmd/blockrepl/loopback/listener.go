@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strconv"
 	"sync"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 )
 
 // Comes from: a TCP listener. Does: checks each connection before the server counts it. Goes to: the server's
@@ -35,8 +38,7 @@ type listener struct {
 	admitted chan accepted
 
 	mu    sync.Mutex
-	aside map[int]int // counts the connections that are set aside, by uid
-	total int
+	aside fair.Tally // counts the connections that are set aside, by uid
 }
 
 type accepted struct {
@@ -47,7 +49,7 @@ type accepted struct {
 // Listen returns a listener that yields only the connections of ln that rule admits, without wrapping them. It calls
 // refuse with every other connection and the error of Rule.Check, in a goroutine of its own and under a deadline.
 func Listen(ln net.Listener, rule Rule, refuse func(net.Conn, error)) net.Listener {
-	l := &listener{Listener: ln, rule: rule, refuse: refuse, admitted: make(chan accepted), aside: map[int]int{}}
+	l := &listener{Listener: ln, rule: rule, refuse: refuse, admitted: make(chan accepted)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.wg.Go(l.runAccept)
 	return l
@@ -98,14 +100,11 @@ func (l *listener) runAside(conn net.Conn, o owner, err error) {
 func (l *listener) count(uid, n int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.total+n > asideMax || l.aside[uid]+n > asidePerUser {
+	user := strconv.Itoa(uid)
+	if l.aside.All()+n > asideMax || l.aside.Of(user)+n > asidePerUser {
 		return false
 	}
-	l.total += n
-	l.aside[uid] += n
-	if l.aside[uid] == 0 {
-		delete(l.aside, uid)
-	}
+	l.aside.Add(user, n)
 	return true
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/portal"
 )
@@ -43,7 +44,7 @@ type relay struct {
 	limits   timeLimits
 
 	mu     sync.Mutex
-	logins map[netip.Addr]int
+	logins fair.Tally // by address
 }
 
 // run serves the listener until ctx ends. It then resets all connections, and waits for their goroutines.
@@ -85,19 +86,13 @@ func (r *relay) serve(ctx context.Context, initiator *net.TCPConn) {
 func (r *relay) beginLogin(address netip.Addr) (end func(), ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.logins[address] == loginsMax {
+	if r.logins.Of(address.String()) == loginsMax {
 		return nil, false
 	}
-	if r.logins == nil {
-		r.logins = map[netip.Addr]int{}
-	}
-	r.logins[address]++
+	r.logins.Add(address.String(), 1)
 	return sync.OnceFunc(func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.logins[address]--
-		if r.logins[address] == 0 {
-			delete(r.logins, address)
-		}
+		r.logins.Add(address.String(), -1)
 	}), true
 }
