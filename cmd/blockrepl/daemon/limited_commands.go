@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: the admin address of a limited door (proxy). Does: passes the requests about the cluster on with an
@@ -57,7 +58,7 @@ func (d *process) passOn(w http.ResponseWriter, r *http.Request, request *admin.
 			if !ok {
 				e = &client.CommandError{Text: fmt.Sprintf("door %s cannot read the server's answer: %v", d.cfg.ID, err), NoServer: true}
 			}
-			replyError(w, http.StatusBadGateway, e)
+			operation.AnswerError(w, http.StatusBadGateway, *e)
 		},
 	}
 	if r.URL.Path == "/v1/status" {

@@ -62,7 +62,7 @@ func (d *process) answerAsLimitedDoor(w http.ResponseWriter, r *http.Request, re
 	case r.URL.Path == "/v1/status" && q.Has("cluster"):
 		st, err := d.exports.outside.Status(r.Context(), d.api.Status(r.Context()), q.Get("detail"))
 		if err != nil {
-			replyError(w, http.StatusBadGateway, &client.CommandError{Text: err.Error(), Next: "ask the administrator of the cluster"})
+			operation.AnswerError(w, http.StatusBadGateway, client.CommandError{Text: err.Error(), Next: "ask the administrator of the cluster"})
 			return true
 		}
 		operation.Answer(w, st)
@@ -73,10 +73,4 @@ func (d *process) answerAsLimitedDoor(w http.ResponseWriter, r *http.Request, re
 			"`blockrepl status` shows these volumes; type other commands on a server. To let this host manage a project's volumes, "+operatorAdvice)
 	}
 	return true
-}
-
-func replyError(w http.ResponseWriter, status int, e *client.CommandError) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	operation.Answer(w, e)
 }
