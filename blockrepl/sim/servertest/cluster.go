@@ -109,21 +109,13 @@ func FreeAddr(t testing.TB) string {
 
 var portNext atomic.Int64
 
-// testLog writes a server's log to the test's.
-type testLog struct{ t *testing.T }
-
-func (l testLog) Write(p []byte) (int, error) {
-	l.t.Log(string(bytes.TrimSpace(p)))
-	return len(p), nil
-}
-
 // Options returns the options of server i.
 func (c *Cluster) Options(i int) server.Options {
 	o := server.Options{
 		Cluster: "lab", ID: c.Addrs[i].ID, DataDir: filepath.Join(c.Dir, c.Addrs[i].ID.String()),
 		Peers: c.Addrs[i].Addr, Servers: c.Addrs, Volumes: []volume.Options{c.Volume},
 		PeerTimeout: time.Second, Version: "test", TinyVolumes: true,
-		Logger: slog.New(slog.NewTextHandler(testLog{c.T}, nil)).With("at", c.Addrs[i].ID.String()),
+		Logger: slog.New(slog.NewTextHandler(c.T.Output(), nil)).With("at", c.Addrs[i].ID.String()),
 		OpenJournal: func(o journal.Options) (*journal.Journal, error) {
 			o.MemTableBytes = 4 << 20
 			o.ReserveBytes = -1
