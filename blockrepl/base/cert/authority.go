@@ -1,6 +1,7 @@
 package cert
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -59,42 +60,69 @@ func OpenOrCreateCA(dir, cluster string, valid time.Duration) (*Authority, error
 	if _, err := os.Lstat(certPath); err == nil {
 		return nil, term.Usagef("cert: %s exists, but ca-key.pem is missing beside it: put the key back, or name another --dir", certPath)
 	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	pair, err := NewCA(cluster, valid)
 	if err != nil {
-		return nil, fmt.Errorf("make CA key: %w", err)
+		return nil, err
 	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("make CA: %w", err)
+	}
+	if err := pair.write(certPath, keyPath); err != nil {
+		return nil, err
+	}
+	if ca, err = OpenCA(certPath, keyPath); err == nil {
+		ca.Created = true
+	}
+	return ca, err
+}
+
+// Pair is a new certificate and its private key.
+type Pair struct{ Cert, Key *pem.Block }
+
+// write stores the key first, so that no certificate is left without its key.
+func (p Pair) write(certPath, keyPath string) error {
+	if err := WritePEM(keyPath, p.Key.Type, p.Key.Bytes, 0o600); err != nil {
+		return err
+	}
+	return WritePEM(certPath, p.Cert.Type, p.Cert.Bytes, 0o644)
+}
+
+// NewCA makes an authority, and stores nothing.
+func NewCA(cluster string, valid time.Duration) (Pair, error) {
 	template := newTemplate(caPrefix+cluster, valid)
 	template.IsCA = true
 	template.BasicConstraintsValid = true
 	template.MaxPathLenZero = true
 	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	return (&Authority{Cert: template}).sign(template)
+}
+
+// sign makes a key, and a certificate for it. If the authority has no key yet, the new key signs.
+func (ca *Authority) sign(template *x509.Certificate) (Pair, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make CA certificate: %w", err)
+		return Pair{}, fmt.Errorf("make key of %s: %w", template.Subject.CommonName, err)
 	}
-	parsed, err := x509.ParseCertificate(der)
-	if err != nil {
-		return nil, fmt.Errorf("make CA certificate: %w", err)
+	certDER, certErr := x509.CreateCertificate(rand.Reader, template, ca.Cert, key.Public(), cmp.Or(ca.key, key))
+	keyDER, keyErr := x509.MarshalPKCS8PrivateKey(key)
+	if err := errors.Join(certErr, keyErr); err != nil {
+		return Pair{}, fmt.Errorf("make certificate of %s: %w", template.Subject.CommonName, err)
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make CA: %w", err)
-	}
-	if err := writeKey(keyPath, key); err != nil {
-		return nil, err
-	}
-	if err := WritePEM(certPath, "CERTIFICATE", der, 0o644); err != nil {
-		return nil, err
-	}
-	return &Authority{Cert: parsed, key: key, Created: true}, nil
+	return Pair{&pem.Block{Type: "CERTIFICATE", Bytes: certDER}, &pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}}, nil
 }
 
 // OpenCA loads an authority and verifies that its key matches its certificate.
 func OpenCA(certPath, keyPath string) (*Authority, error) {
-	certDER, err := readPEM(certPath, "CERTIFICATE")
+	return ReadCA(os.ReadFile, certPath, keyPath)
+}
+
+// ReadCA is OpenCA for files that read returns.
+func ReadCA(read func(path string) ([]byte, error), certPath, keyPath string) (*Authority, error) {
+	certDER, err := readPEM(read, certPath, "CERTIFICATE")
 	if err != nil {
 		return nil, err
 	}
-	keyDER, err := readPEM(keyPath, "PRIVATE KEY")
+	keyDER, err := readPEM(read, keyPath, "PRIVATE KEY")
 	if err != nil {
 		return nil, err
 	}
@@ -123,12 +151,8 @@ func newTemplate(name string, valid time.Duration) *x509.Certificate {
 	}
 }
 
-// Issue atomically creates dir with a new certificate, its key and the CA's certificate.
-func (ca *Authority) Issue(dir, cluster string, r Request, valid time.Duration) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return fmt.Errorf("make key of %s %s: %w", r.Role, r.Name, err)
-	}
+// NewLeaf makes the certificate that r describes, and stores nothing.
+func (ca *Authority) NewLeaf(cluster string, r Request, valid time.Duration) (Pair, error) {
 	template := newTemplate(r.Name, valid)
 	// Key encipherment is never used, but QEMU before 7.2.22 rejects certificates that do not permit it.
 	template.KeyUsage = x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment
@@ -148,9 +172,14 @@ func (ca *Authority) Issue(dir, cluster string, r Request, valid time.Duration) 
 			template.DNSNames = append(template.DNSNames, h)
 		}
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, ca.Cert, key.Public(), ca.key)
+	return ca.sign(template)
+}
+
+// Issue atomically creates dir with a new certificate, its key and the CA's certificate.
+func (ca *Authority) Issue(dir, cluster string, r Request, valid time.Duration) error {
+	pair, err := ca.NewLeaf(cluster, r, valid)
 	if err != nil {
-		return fmt.Errorf("make certificate of %s %s: %w", r.Role, r.Name, err)
+		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return fmt.Errorf("make %s: %w", dir, err)
@@ -161,8 +190,7 @@ func (ca *Authority) Issue(dir, cluster string, r Request, valid time.Duration) 
 	}
 	err = errors.Join(
 		WritePEM(filepath.Join(temp, "ca-cert.pem"), "CERTIFICATE", ca.Cert.Raw, 0o644),
-		WritePEM(filepath.Join(temp, r.filePrefix()+"-cert.pem"), "CERTIFICATE", der, 0o644),
-		writeKey(filepath.Join(temp, r.filePrefix()+"-key.pem"), key))
+		pair.write(filepath.Join(temp, r.filePrefix()+"-cert.pem"), filepath.Join(temp, r.filePrefix()+"-key.pem")))
 	if err == nil {
 		err = os.Rename(temp, dir)
 	}
@@ -170,14 +198,6 @@ func (ca *Authority) Issue(dir, cluster string, r Request, valid time.Duration) 
 		return errors.Join(fmt.Errorf("write %s: %w", dir, err), os.RemoveAll(temp))
 	}
 	return nil
-}
-
-func writeKey(path string, key *ecdsa.PrivateKey) error {
-	der, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return fmt.Errorf("encode key %s: %w", path, err)
-	}
-	return WritePEM(path, "PRIVATE KEY", der, 0o600)
 }
 
 // WritePEM writes one PEM block to a new file and syncs it. It fails if the file exists.
@@ -190,8 +210,8 @@ func WritePEM(path, kind string, der []byte, mode os.FileMode) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-func readPEM(path, kind string) ([]byte, error) {
-	text, err := os.ReadFile(path)
+func readPEM(read func(string) ([]byte, error), path, kind string) ([]byte, error) {
+	text, err := read(path)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package cert
 import (
 	"crypto/x509"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -32,7 +33,7 @@ func CheckExisting(dir, cluster string, there []Request) (kept []Existing, err e
 	}
 	for _, r := range there {
 		k := Existing{Path: filepath.Join(dir, r.Dir), hosts: r.Hosts}
-		der, err := readPEM(filepath.Join(k.Path, r.Role+"-cert.pem"), "CERTIFICATE")
+		der, err := readPEM(os.ReadFile, filepath.Join(k.Path, r.Role+"-cert.pem"), "CERTIFICATE")
 		if err == nil {
 			k.Cert, err = x509.ParseCertificate(der)
 		}

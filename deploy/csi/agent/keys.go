@@ -3,11 +3,9 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
+	"encoding/pem"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -48,7 +46,11 @@ func (a *agent) ensureKeys(ctx context.Context) (changed bool, err error) {
 		if len(data[caFile]) > 0 || len(data[caKeyFile]) > 0 {
 			return nil, nil
 		}
-		return newCA(a.cluster)
+		pair, err := cert.NewCA(a.cluster, caValid)
+		if err != nil {
+			return nil, err
+		}
+		return map[string]any{caFile: pem.EncodeToMemory(pair.Cert), caKeyFile: pem.EncodeToMemory(pair.Key)}, nil
 	})
 	if err != nil || a.issued.id == a.state.ID && a.issued.at == a.at.peers && bytes.Equal(a.issued.ca, ca[caFile]) && time.Until(a.issued.ends) > reissueBefore {
 		return false, err
@@ -67,43 +69,15 @@ func (a *agent) ensureKeys(ctx context.Context) (changed bool, err error) {
 	return true, nil
 }
 
-// newCA creates a CA, and returns its certificate and key as the data of the Secret. Package cert needs files, so newCA
-// uses the pod's temporary directory, which is in memory.
-func newCA(cluster string) (map[string]any, error) {
-	dir, err := os.MkdirTemp("", "ca")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(dir)
-	if _, err := cert.OpenOrCreateCA(dir, cluster, caValid); err != nil {
-		return nil, err
-	}
-	public, err := os.ReadFile(filepath.Join(dir, caFile))
-	private, keyErr := os.ReadFile(filepath.Join(dir, caKeyFile))
-	return map[string]any{caFile: public, caKeyFile: private}, errors.Join(err, keyErr)
-}
-
 // issue has the CA in secret sign a new server certificate, and returns the certificate followed by its private key.
 func issue(secret map[string][]byte, cluster string, r cert.Request) ([]byte, error) {
-	dir, err := os.MkdirTemp("", "ca")
+	ca, err := cert.ReadCA(func(name string) ([]byte, error) { return secret[name], nil }, caFile, caKeyFile)
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir)
-	for _, name := range []string{caFile, caKeyFile} {
-		if err := os.WriteFile(filepath.Join(dir, name), secret[name], 0o600); err != nil {
-			return nil, err
-		}
-	}
-	ca, err := cert.OpenCA(filepath.Join(dir, caFile), filepath.Join(dir, caKeyFile))
+	pair, err := ca.NewLeaf(cluster, r, serverValid)
 	if err != nil {
 		return nil, err
 	}
-	if err := ca.Issue(filepath.Join(dir, "server"), cluster, r, serverValid); err != nil {
-		return nil, err
-	}
-	certPath, keyPath, _ := cert.ServerFiles(filepath.Join(dir, "server"))
-	public, err := os.ReadFile(certPath)
-	private, keyErr := os.ReadFile(keyPath)
-	return slices.Concat(public, private), errors.Join(err, keyErr)
+	return slices.Concat(pem.EncodeToMemory(pair.Cert), pem.EncodeToMemory(pair.Key)), nil
 }
