@@ -2,11 +2,10 @@ package restorejob
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -31,7 +30,11 @@ type Reach func(server, uuid string) Operations
 
 // OnHost returns the Reach that calls the operations of h with the identity in each call's context.
 func OnHost(h *operation.Host) Reach {
-	return func(server, uuid string) Operations { return caller{host: h, server: server, uuid: uuid} }
+	return func(server, uuid string) Operations {
+		at := operation.At{ID: directory.ParseUUID(uuid), Step: true}
+		at.Server, _ = record.ParseServerID(server) // like uuid, it is "" or comes from a server's report
+		return caller{operation.Volumes{Host: h, At: at}}
+	}
 }
 
 // The operations that this package calls.
@@ -42,39 +45,11 @@ var (
 )
 
 // caller implements Operations with Go calls.
-type caller struct {
-	host         *operation.Host
-	server, uuid string
-}
+type caller struct{ operation.Volumes }
 
-// volumes returns the calls of c, whose At suits any operation.
-func (c caller) volumes() (v operation.Volumes, err error) {
-	v = operation.Volumes{Host: c.host, At: operation.At{Step: true}}
-	if c.server != "" {
-		v.At.Server, err = record.ParseServerID(c.server)
-	}
-	if c.uuid != "" && err == nil {
-		err = v.At.ID.UnmarshalText([]byte(c.uuid))
-	}
-	if err != nil {
-		return v, operation.FailureOf(fmt.Errorf("%w: %w", server.ErrBadRequest, err))
-	}
-	return v, nil
-}
-
-func call[Report, Request any](ctx context.Context, c caller, op operation.Ref[Request, Report], volume string, q Request) (none Report, err error) {
-	return change(ctx, c, func(v operation.Volumes, ctx context.Context, volume string, q Request) (Report, error) {
-		v.At.Volume = volume
-		return operation.Call(ctx, v.Host, op, v.At, q)
-	}, volume, q)
-}
-
-func change[Report, Request any](ctx context.Context, c caller, do func(operation.Volumes, context.Context, string, Request) (Report, error), volume string, q Request) (none Report, err error) {
-	v, err := c.volumes()
-	if err != nil {
-		return none, err
-	}
-	return do(v, ctx, volume, q)
+func (c caller) on(volume string) operation.At {
+	c.At.Volume = volume
+	return c.At
 }
 
 func (c caller) ClusterStatus(ctx context.Context, detail string) (client.ClusterStatus, error) {
@@ -82,35 +57,19 @@ func (c caller) ClusterStatus(ctx context.Context, detail string) (client.Cluste
 }
 
 func (c caller) StatusOf(ctx context.Context, q client.StatusQuery) (client.ClusterStatus, error) {
-	status := c.host.VisibleStatus(ctx, q)
+	status := c.Host.VisibleStatus(ctx, q)
 	return status, ctx.Err() // an interrupted poll shows running servers as lost
 }
 
 func (c caller) Restored(ctx context.Context, volume string) (client.Restored, error) {
-	return call(ctx, c, restoredOp, volume, operation.None{})
-}
-
-func (c caller) Create(ctx context.Context, volume string, q client.CreateRequest) (client.CreateReport, error) {
-	return change(ctx, c, operation.Volumes.Create, volume, q)
-}
-
-func (c caller) Set(ctx context.Context, volume string, q client.SetRequest) (client.SetReport, error) {
-	return change(ctx, c, operation.Volumes.Set, volume, q)
-}
-
-func (c caller) Rename(ctx context.Context, volume string, q client.RenameRequest) (client.RenameReport, error) {
-	return change(ctx, c, operation.Volumes.Rename, volume, q)
-}
-
-func (c caller) Remove(ctx context.Context, volume string, q client.RemoveRequest) (client.RemoveReport, error) {
-	return change(ctx, c, operation.Volumes.Remove, volume, q)
+	return operation.Call(ctx, c.Host, restoredOp, c.on(volume), operation.None{})
 }
 
 func (c caller) PlanRestore(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-	return call(ctx, c, planOp, volume, q)
+	return operation.Call(ctx, c.Host, planOp, c.on(volume), q)
 }
 
 func (c caller) FromArchive(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
 	q.CheckSpace = !q.IgnoreSpace
-	return call(ctx, c, restoreOp, volume, q)
+	return operation.Call(ctx, c.Host, restoreOp, c.on(volume), q)
 }
