@@ -21,7 +21,6 @@ import (
 // attended drives the attempt of Attend.
 type attended struct {
 	tell    func(client.RestoreUpdate)
-	warned  map[string]bool
 	changed bool // a volume was created or filled
 	done    client.FromArchiveReport
 }
@@ -48,16 +47,16 @@ func Attend(ctx context.Context, reach Reach, volume, uuid string, q client.Rest
 	if at.lost != nil && !q.DryRun {
 		return nil, at.lost
 	}
-	d := &attended{tell: tell, warned: map[string]bool{}}
+	d := &attended{tell: tell}
 	err = d.prepare(ctx, at, uuid)
 	if err == nil && !(q.DryRun && at.isNew) {
-		err = at.carryOut(ctx, d)
+		err = d.carryOut(ctx, at)
 	}
 	switch {
 	case err == nil:
 		return d.report(at), at.lost
 	case at.lost != nil:
-		d.warn(err.Error())
+		tell(client.RestoreUpdate{Warning: err.Error()})
 		return nil, at.lost
 	case d.changed:
 		return nil, operation.AfterChange(err)
@@ -89,7 +88,7 @@ func (d *attended) prepare(ctx context.Context, at *attempt, uuid string) error 
 // fillExisting directs the attempt at a volume that exists. applies selects the given options that can still be set.
 func (d *attended) fillExisting(at *attempt, v *client.ClusterVolume, applies func(*option.Option) bool) {
 	if _, fixed := option.Values(at.request.Options).Split(applies); len(fixed) > 0 {
-		d.warn(fmt.Sprintf("%s exists, so these options have no effect now: %v", at.into, fixed))
+		d.tell(client.RestoreUpdate{Warning: fmt.Sprintf("%s exists, so these options have no effect now: %v", at.into, fixed)})
 	}
 	at.way = wayFill
 	at.Servers = v.InSync
@@ -138,43 +137,47 @@ func (at *attempt) checkSameSource(ctx context.Context, partial *client.ClusterV
 		Next: "if nobody needs it: " + finding.Run("volume remove", partial.Name).Text}
 }
 
-func (*attended) awaitTurn(context.Context) (end func(), err error) { return func() {}, nil }
-
-func (d *attended) created(at *attempt, made *client.CreateReport) {
-	d.changed = true
-	d.remarkf("%s was created with %s on %s", at.into, units.Bytes(made.SizeBytes), strings.Join(made.Servers, " "))
-	if len(made.Absent) > 0 {
-		d.remarkf("warning: %s is degraded until it has reached %s", at.Volume, strings.Join(made.Absent, " and "))
+// carryOut takes the steps of a prepared attempt.
+func (d *attended) carryOut(ctx context.Context, at *attempt) (err error) {
+	if at.way == wayCreate {
+		made, err := at.create(ctx)
+		if err != nil {
+			return err
+		}
+		d.changed = true
+		d.remarkf("%s was created with %s on %s", at.into, units.Bytes(made.SizeBytes), strings.Join(made.Servers, " "))
+		if len(made.Absent) > 0 {
+			d.remarkf("warning: %s is degraded until it has reached %s", at.Volume, strings.Join(made.Absent, " and "))
+		}
 	}
+	server := d.chooseReader(at)
+	if !at.request.DryRun {
+		d.tell(client.RestoreUpdate{Filling: at.into, Server: server})
+	}
+	if d.done, err = at.fill(ctx, server); err != nil {
+		return err
+	}
+	if !at.request.DryRun {
+		d.changed = true
+		d.tell(client.RestoreUpdate{Filled: true})
+	}
+	if !at.isNew { // the member has planned the restore
+		at.plan = d.done
+	}
+	// The last step ignores an interruption, because nobody would repeat the attempt.
+	return at.finish(context.WithoutCancel(ctx), cmp.Or(d.done.Volume, at.into))
 }
 
 // chooseReader prefers the server that was asked, because the request's paths are meant for its host.
-func (d *attended) chooseReader(at *attempt) (server string, release func(), err error) {
-	server = at.status.Server
+func (d *attended) chooseReader(at *attempt) string {
+	server := at.status.Server
 	own := at.status.Volume(at.into) // a witness, which holds no data, reports a size of 0
 	if len(at.Servers) > 0 && !slices.Contains(at.Servers, server) && (own == nil || own.SizeBytes == 0) {
 		server = at.Servers[0]
 		d.remarkf("server %s has no copy of %s: server %s reads the archive", at.status.Server, at.into, server)
 	}
-	if !at.request.DryRun {
-		d.tell(client.RestoreUpdate{Filling: at.into, Server: server})
-	}
-	return server, func() {}, nil
+	return server
 }
-
-func (d *attended) filled(at *attempt, done *client.FromArchiveReport) {
-	d.changed = !at.request.DryRun
-	if d.changed {
-		d.tell(client.RestoreUpdate{Filled: true})
-	}
-	d.done = *done
-	if !at.isNew { // the member has planned the restore
-		at.plan = *done
-	}
-}
-
-// finishing ignores an interruption, because nobody would repeat the attempt.
-func (*attended) finishing(ctx context.Context) context.Context { return context.WithoutCancel(ctx) }
 
 func (d *attended) report(at *attempt) *client.RestoreBackupReport {
 	r := d.done
@@ -189,14 +192,4 @@ func (d *attended) report(at *attempt) *client.RestoreBackupReport {
 
 func (d *attended) remarkf(format string, args ...any) {
 	d.tell(client.RestoreUpdate{Remark: fmt.Sprintf(format, args...)})
-}
-
-// warn tells each warning once.
-func (d *attended) warn(warnings ...string) {
-	for _, text := range warnings {
-		if !d.warned[text] {
-			d.tell(client.RestoreUpdate{Warning: text})
-		}
-		d.warned[text] = true
-	}
 }

@@ -12,21 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: run.go and attended.go, with a prepared attempt. Does: creates NAME.partial, has one of its members fill
-// it, sets its options and renames it, unless that member has replaced it by NAME. Goes to: operations.go, and from
-// there to package restorer.
-
-// driver is the side of an attempt that differs between a job and a restore whose sender waits.
-type driver interface {
-	// awaitTurn waits until the attempt may remove and create volumes.
-	awaitTurn(context.Context) (end func(), err error)
-	created(*attempt, *client.CreateReport)
-	// chooseReader returns the member that reads the archive. release is called when that has ended.
-	chooseReader(*attempt) (server string, release func(), err error)
-	filled(*attempt, *client.FromArchiveReport)
-	// finishing returns the context for the steps that follow once the volume has its content.
-	finishing(context.Context) context.Context
-}
+// Comes from: try.go and attended.go, which each take the steps create, fill and finish of a prepared attempt. Does:
+// creates NAME.partial, has one of its members fill it, sets its options and renames it, unless that member has replaced
+// it by NAME. Goes to: operations.go, and from there to package restorer.
 
 // setPause is the pause between two tries to set the options of a filled volume.
 const setPause = 200 * time.Millisecond
@@ -63,43 +51,8 @@ func (h *attempts) code() string {
 	return ""
 }
 
-// carryOut takes the steps of a prepared attempt.
-func (at *attempt) carryOut(ctx context.Context, d driver) error {
-	if err := at.create(ctx, d); err != nil {
-		return err
-	}
-	name := at.into
-	if at.way != wayKeep {
-		done, err := at.fill(ctx, d)
-		if err != nil {
-			return err
-		}
-		d.filled(at, &done)
-		name = cmp.Or(done.Volume, name)
-		at.UUID = cmp.Or(done.UUID, at.UUID)
-	}
-	if err := at.history.noteLastChange(at.finish(d.finishing(ctx), name)); err != nil {
-		return err
-	}
-	at.Outcome = client.RestoreRestored
-	return nil
-}
-
-// create removes the volumes that are in the way, and creates the partial volume unless that exists.
-func (at *attempt) create(ctx context.Context, d driver) error {
-	end, err := d.awaitTurn(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
-	for _, v := range at.replaces {
-		if err := at.remove(ctx, v); err != nil {
-			return err
-		}
-	}
-	if at.way != wayCreate {
-		return nil
-	}
+// create creates the partial volume.
+func (at *attempt) create(ctx context.Context) (client.CreateReport, error) {
 	q := at.createRequest()
 	option.Fill(&q, at.options.Only(option.IsEarly))
 	q.Image = at.request.Options[option.Image]
@@ -109,11 +62,9 @@ func (at *attempt) create(ctx context.Context, d driver) error {
 	}
 	q.Image = cmp.Or(q.Image, at.image)
 	made, err := at.reach("", "").Create(ctx, at.into, q)
-	if err == nil {
-		d.created(at, &made)
-	}
-	at.UUID, at.Servers = made.UUID, slices.DeleteFunc(made.Servers, func(id string) bool { return slices.Contains(made.Absent, id) })
-	return at.history.noteChange(err)
+	at.UUID = made.UUID
+	at.Servers = slices.DeleteFunc(slices.Clone(made.Servers), func(id string) bool { return slices.Contains(made.Absent, id) })
+	return made, at.history.noteChange(err)
 }
 
 // remove removes a volume that is in the way of the restore. It first checks that the volume is still blank, or still
@@ -142,13 +93,8 @@ func (at *attempt) remove(ctx context.Context, v *client.ClusterVolume) error {
 	return at.history.noteChange(err)
 }
 
-// fill has a member read the archive into the volume.
-func (at *attempt) fill(ctx context.Context, d driver) (done client.FromArchiveReport, err error) {
-	server, release, err := d.chooseReader(at)
-	if err != nil {
-		return done, err
-	}
-	defer release()
+// fill has the member server read the archive into the volume.
+func (at *attempt) fill(ctx context.Context, server string) (done client.FromArchiveReport, err error) {
 	if at.into != at.Volume && at.isNew && at.isDirect() {
 		at.q.As = &client.FinalVolume{Name: at.Volume, Options: at.options.Only(option.IsLate).Changed()}
 	}
@@ -158,6 +104,7 @@ func (at *attempt) fill(ctx context.Context, d driver) (done client.FromArchiveR
 		at.history.failedAt = server
 		at.history.changed = at.history.changed || codeOf(err) != client.CodeRefused // any error but a refusal may come after a part was written
 	}
+	at.UUID = cmp.Or(done.UUID, at.UUID)
 	return done, at.history.noteLastChange(err)
 }
 

@@ -24,18 +24,26 @@ func (s *interruptedSet) Set(ctx context.Context, _ string, _ client.SetRequest)
 	return client.SetReport{}, refusal("no master", "")
 }
 
+func (*interruptedSet) FromArchive(context.Context, string, client.FromArchiveRequest) (client.FromArchiveReport, error) {
+	return client.FromArchiveReport{}, nil
+}
+
 func TestOnlyAnAttendedRestoreFinishesAfterAnInterruption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for finishes, d := range map[bool]driver{true: new(attended), false: &run{creating: make(chan struct{}, 1)}} {
+		d := &attended{tell: func(client.RestoreUpdate) {}}
+		r := &run{spec: new(spec), creating: make(chan struct{}, 1), fillers: map[*attempt]string{}}
+		for finishes, carryOut := range map[bool]func(context.Context, *attempt) error{true: d.carryOut, false: r.carryOut} {
 			ctx, cancel := context.WithCancel(t.Context())
 			steps := &interruptedSet{interrupt: cancel}
-			at := &attempt{way: wayKeep, history: new(attempts), cluster: cluster{
+			at := &attempt{way: wayFill, history: new(attempts), cluster: cluster{
 				reach:   func(_, _ string) Operations { return steps },
 				request: &client.RestoreJobRequest{Options: map[string]string{"iops": "500"}},
+				status:  new(client.ClusterStatus),
 			}}
 			at.Existed = true
-			if err := at.carryOut(ctx, d); (err == nil) != finishes {
-				t.Errorf("%T: got %v after %d calls", d, err, steps.calls)
+			at.Servers = []string{"a"}
+			if err := carryOut(ctx, at); (err == nil) != finishes {
+				t.Errorf("attended %v: got %v after %d calls", finishes, err, steps.calls)
 			}
 		}
 	})

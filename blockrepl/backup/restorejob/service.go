@@ -35,7 +35,7 @@
 //	try.go      one attempt of a job
 //	prepare.go  decides how to restore one volume, given what the cluster has now
 //	attended.go decides that for a sender who waits
-//	fill.go     carries either out; operations.go has its calls
+//	fill.go     the steps of either; operations.go has its calls
 //	options.go  the options that a restored volume gets
 //	losses.go   what to type first if servers are lost; pure
 package restorejob

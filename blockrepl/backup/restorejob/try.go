@@ -1,6 +1,7 @@
 package restorejob
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -26,33 +27,72 @@ func (r *run) try(ctx context.Context, at *attempt) error {
 	if (!at.plan.Direct || at.RestoredSnapshots > 0) && r.spec.Operator == nil { // only an admin may name an image
 		at.image = at.Volume + ".img" // name the image file after the final volume, because the rename does not move the file
 	}
-	if err := at.carryOut(ctx, r); err != nil {
+	if err := r.carryOut(ctx, at); err != nil {
 		return err
 	}
+	at.Outcome = client.RestoreRestored
 	r.adoptTemplates(ctx, at)
 	return nil
 }
 
-func (r *run) awaitTurn(ctx context.Context) (end func(), err error) {
-	return func() { <-r.creating }, clock.Take(ctx, r.creating)
+// carryOut takes the steps of a prepared attempt. They all end with ctx, because the job may be canceled or taken over.
+func (r *run) carryOut(ctx context.Context, at *attempt) error {
+	if err := r.create(ctx, at); err != nil {
+		return err
+	}
+	name := at.into
+	if at.way != wayKeep {
+		done, err := r.fill(ctx, at)
+		if err != nil {
+			return err
+		}
+		name = cmp.Or(done.Volume, name)
+	}
+	return at.history.noteLastChange(at.finish(ctx, name))
 }
 
-func (r *run) created(at *attempt, made *client.CreateReport) {
+// create removes the volumes that are in the way, and creates the partial volume unless that exists.
+func (r *run) create(ctx context.Context, at *attempt) error {
+	if err := clock.Take(ctx, r.creating); err != nil {
+		return err
+	}
+	defer func() { <-r.creating }()
+	for _, v := range at.replaces {
+		if err := at.remove(ctx, v); err != nil {
+			return err
+		}
+	}
+	if at.way != wayCreate {
+		return nil
+	}
+	made, err := at.create(ctx)
 	if len(made.Absent) > 0 {
 		at.note("the volume is degraded until its data has reached " + strings.Join(made.Absent, " and "))
 	}
+	return err
 }
 
-func (r *run) chooseReader(at *attempt) (server string, release func(), err error) {
+// fill chooses the member that reads the archive, and notes its result in the volume's row.
+func (r *run) fill(ctx context.Context, at *attempt) (done client.FromArchiveReport, err error) {
 	members := slices.DeleteFunc(slices.Clone(at.Servers), func(id string) bool { return r.spec.Blind[id] != "" })
 	if len(members) == 0 {
-		return "", nil, cannotRead(at.Servers, r.spec.Blind)
+		return done, cannotRead(at.Servers, r.spec.Blind)
 	}
 	if len(members) > 1 {
 		members = slices.DeleteFunc(members, func(id string) bool { return id == at.history.failedAt })
 	}
-	server, release = r.assign(at, members)
-	return server, release, nil
+	server, release := r.assign(at, members)
+	defer release()
+	done, err = at.fill(ctx, server)
+	at.Number = done.Number
+	at.Time = done.Time
+	at.Resumed = done.Resumed
+	at.State = done.State
+	if with := done.WithSnapshots; with != nil {
+		at.RestoredSnapshots = len(with.Names)
+		at.note(with.Notes...)
+	}
+	return done, err
 }
 
 // assign chooses the member that is filling the fewest volumes, and records that it fills the volume of at. release
@@ -72,17 +112,3 @@ func (r *run) assign(at *attempt, members []string) (server string, release func
 		delete(r.fillers, at)
 	}
 }
-
-func (r *run) filled(at *attempt, done *client.FromArchiveReport) {
-	at.Number = done.Number
-	at.Time = done.Time
-	at.Resumed = done.Resumed
-	at.State = done.State
-	if with := done.WithSnapshots; with != nil {
-		at.RestoredSnapshots = len(with.Names)
-		at.note(with.Notes...)
-	}
-}
-
-// finishing keeps ctx, because a job must stop when it is canceled or taken over, or when its server stops.
-func (*run) finishing(ctx context.Context) context.Context { return ctx }
