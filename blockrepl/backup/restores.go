@@ -22,12 +22,16 @@ import (
 // serveRestore restores one volume, and streams one client.RestoreUpdate per line.
 func (s *service) serveRestore(w http.ResponseWriter, r *http.Request) {
 	in := operation.InputOf(r.Context())
-	var q client.RestoreBackupRequest
+	var q client.RestoreJobRequest
 	if err := operation.ReadBody(http.MaxBytesReader(w, r.Body, operation.BodyMax), &q); err != nil {
 		operation.Refuse(w, err)
 		return
 	}
-	if err := option.Values(q.Options).Check(); err != nil {
+	err := option.Values(q.Options).Check()
+	if len(q.Patterns) > 0 || q.Cluster+q.SourceUUID+q.Volume != "" || q.WithSnapshots || q.VolumesOnly || q.NoMajority {
+		err = errors.New("patterns, cluster, source_uuid, volume, with_snapshots, volumes_only and no_majority need a job")
+	}
+	if err != nil {
 		operation.Refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
 		return
 	}

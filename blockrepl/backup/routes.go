@@ -76,8 +76,8 @@ func (s *service) routes() []operation.Route {
 		Pattern: "POST /v1/volumes/{name}/restore-backup", Action: access.Restore, Filtered: true, Changes: true, Internal: true,
 		PathNames: operation.NewName, Lookup: operation.NoLookup,
 		Summary: "Restore one volume, create it if necessary, and stream the steps as one JSON object a line. Programs start a job instead.",
-		Handler: operation.Raw[client.RestoreBackupRequest, client.RestoreUpdate](s.serveRestore),
-		Needs: operation.InBody(func(q *client.RestoreBackupRequest, n *operation.Needs) {
+		Handler: operation.Raw[client.RestoreJobRequest, client.RestoreUpdate](s.serveRestore),
+		Needs: operation.InBody(func(q *client.RestoreJobRequest, n *operation.Needs) {
 			n.Volume(operation.Archived, cmp.Or(q.Source, n.Volumes[0].Name))
 			n.Place(q.ArchivePlace)
 			n.Options(q.Options)

@@ -26,17 +26,16 @@ type attended struct {
 }
 
 // Attend restores one volume, as client.Client.RestoreBackup describes. If uuid is not "", the volume must have it.
-func Attend(ctx context.Context, reach Reach, volume, uuid string, q client.RestoreBackupRequest, tell func(client.RestoreUpdate)) (*client.RestoreBackupReport, error) {
+func Attend(ctx context.Context, reach Reach, volume, uuid string, q client.RestoreJobRequest, tell func(client.RestoreUpdate)) (*client.RestoreBackupReport, error) {
 	soon, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	status, err := reach("", "").ClusterStatus(soon, "")
 	if err != nil {
 		return nil, err
 	}
-	request := &client.RestoreJobRequest{ArchivePlace: q.ArchivePlace, Volume: volume, At: q.At, AcceptLoss: q.AcceptLoss,
-		Options: q.Options, IgnoreSpace: q.IgnoreSpace, DryRun: q.DryRun}
+	q.Volume = volume
 	at := &attempt{
-		cluster: cluster{reach: reach, request: request, status: &status, lost: CheckLosses(&status, volume)},
+		cluster: cluster{reach: reach, request: &q, status: &status, lost: CheckLosses(&status, volume)},
 		history: new(attempts),
 		into:    volume,
 	}

@@ -19,7 +19,7 @@ func TestLastLineOfAForwardedStreamIsTheOutcome(t *testing.T) {
 		stream := httptest.NewRecorder()
 		operation.Answer(stream, client.RestoreUpdate{Filling: "db.partial"})
 		operation.Answer(stream, last)
-		got := failureOfStream(&operation.Route{Handler: operation.Raw[client.RestoreBackupRequest, client.RestoreUpdate](nil)}, stream.Body.Bytes())
+		got := failureOfStream(&operation.Route{Handler: operation.Raw[client.RestoreJobRequest, client.RestoreUpdate](nil)}, stream.Body.Bytes())
 		if (got == nil) != (last.Failure == nil) {
 			t.Errorf("got the failure %v, want %v", got, last.Failure)
 		}

@@ -135,6 +135,19 @@ func TestAuditNamesTheBackupThatWasRestored(t *testing.T) {
 	})
 }
 
+func TestAttendedRestoreRefusesWhatOnlyAJobDoes(t *testing.T) {
+	atCluster(t, func(o operator) {
+		for _, q := range []client.RestoreJobRequest{
+			{Patterns: []string{"*"}}, {Cluster: "other"}, {SourceUUID: "x"}, {Volume: "x"}, {WithSnapshots: true}, {VolumesOnly: true}, {NoMajority: true},
+		} {
+			_, err := o.Operator(0).RestoreBackup(o.T.Context(), "new", q, func(client.RestoreUpdate) {})
+			if codeOf(err) != client.CodeBadRequest {
+				o.T.Errorf("%+v: %v", q, err)
+			}
+		}
+	})
+}
+
 // brokenStream answers with lines, and then hangs or closes the connection. Without lines it answers nothing.
 type brokenStream struct {
 	lines string

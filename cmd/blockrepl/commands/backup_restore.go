@@ -111,7 +111,6 @@ func restore(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	q := client.FromArchiveRequest{ArchivePlace: at, Volume: source, To: to, AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}
 	given, err := readOptions(c, option.Any)
 	if err == nil && !c.Bool("all") {
 		err = checkRestoredName(c)
@@ -119,14 +118,21 @@ func restore(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if c.Bool("all") {
-		return runRestoreAll(c, a, q, given)
+	q := client.RestoreJobRequest{ArchivePlace: at, Cluster: c.String("cluster"), Source: source, At: to, Options: given,
+		WithSnapshots: c.Bool("with-snapshots"), VolumesOnly: c.Bool("volumes-only"), AcceptLoss: c.Bool("accept-loss"),
+		IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+	switch {
+	case c.Bool("all") && (c.IsSet("source") || given[option.Label] != "" || given[option.Image] != ""):
+		return term.Usagef("backup restore: --source, --label and --image are about one volume, and do not go with --all")
+	case c.Bool("all"):
+		q.Patterns = c.Args().Slice()
+	case q.WithSnapshots: // a job, so that the servers continue it after a restart
+		q.Volume = c.Args().First()
+		q.Source = cmp.Or(source, q.Volume)
+	default:
+		return watchRestore(c, a, c.Args().First(), q)
 	}
-	if c.Bool("with-snapshots") {
-		return restoreWithSnapshots(c, a, c.Args().First(), q, given)
-	}
-	return watchRestore(c, a, c.Args().First(), client.RestoreBackupRequest{ArchivePlace: at, Source: source, At: to, Options: given,
-		AcceptLoss: q.AcceptLoss, IgnoreSpace: c.Bool("ignore-space"), DryRun: q.DryRun})
+	return runRestoreJob(c, a, q)
 }
 
 func checkRestoredName(c *cli.Context) error {
@@ -146,7 +152,7 @@ func checkRestoredName(c *cli.Context) error {
 }
 
 // watchRestore has the server restore one volume, and shows its steps.
-func watchRestore(c *cli.Context, a *client.Client, volume string, q client.RestoreBackupRequest) error {
+func watchRestore(c *cli.Context, a *client.Client, volume string, q client.RestoreJobRequest) error {
 	ctx, cancel := untilTimeout(c)
 	defer cancel()
 	if err := checkAnswers(ctx, a, volume); err != nil {

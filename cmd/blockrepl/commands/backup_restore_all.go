@@ -1,14 +1,12 @@
 package commands
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
-	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
@@ -17,29 +15,6 @@ import (
 
 // Comes from: backup restore with --all, --with-snapshots or --cancel. Does: starts a restore job and watches it, or
 // cancels jobs. Goes to: package restorewatch for the report, and package restorejob on the servers.
-
-func runRestoreAll(c *cli.Context, a *client.Client, q client.FromArchiveRequest, given option.Values) error {
-	if c.IsSet("source") || given[option.Label] != "" || given[option.Image] != "" {
-		return term.Usagef("backup restore: --source, --label and --image are about one volume, and do not go with --all")
-	}
-	request := jobRequest(c, q, given)
-	request.Patterns = c.Args().Slice()
-	request.VolumesOnly = c.Bool("volumes-only")
-	return runRestoreJob(c, a, request)
-}
-
-// restoreWithSnapshots restores one volume as a job, so that the servers continue it after a restart.
-func restoreWithSnapshots(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest, given option.Values) error {
-	request := jobRequest(c, q, given)
-	request.Volume = volume
-	request.Source = cmp.Or(q.Volume, volume)
-	return runRestoreJob(c, a, request)
-}
-
-func jobRequest(c *cli.Context, q client.FromArchiveRequest, given option.Values) client.RestoreJobRequest {
-	return client.RestoreJobRequest{ArchivePlace: q.ArchivePlace, Cluster: c.String("cluster"), At: q.To, Options: given, WithSnapshots: c.Bool("with-snapshots"),
-		AcceptLoss: q.AcceptLoss, IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority"), DryRun: q.DryRun}
-}
 
 func runRestoreJob(c *cli.Context, a *client.Client, request client.RestoreJobRequest) error {
 	ctx, cancel := untilTimeout(c)

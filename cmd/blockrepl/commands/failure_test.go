@@ -162,7 +162,7 @@ func TestImportIsIncompleteAfterItHasDeletedAnEarlierOne(t *testing.T) {
 func TestRestoreIsIncompleteAfterTheCreate(t *testing.T) {
 	restore := func(ctx context.Context, a *client.Client) error {
 		reach := func(string, string) restorejob.Operations { return a }
-		_, err := restorejob.Attend(ctx, reach, "db", "", client.RestoreBackupRequest{}, func(client.RestoreUpdate) {})
+		_, err := restorejob.Attend(ctx, reach, "db", "", client.RestoreJobRequest{}, func(client.RestoreUpdate) {})
 		return err
 	}
 	// changes answers the create and the rename.
