@@ -79,18 +79,8 @@ func (p *Patcher) PatchWhole(ctx context.Context, plan *Plan, progress func(done
 	}
 	rest := *plan
 	rest.Base = &archive.Base{BaseName: plan.Base.BaseName, Size: p.To.Size()} // the volume stands in for the base
-	_, err := rest.Restore(ctx, onlyGrowing{p.To}, func(int) {})
+	_, err := rest.Restore(ctx, p.To, func(int) {})
 	return err
-}
-
-// onlyGrowing is a Content that ignores a size which it has already.
-type onlyGrowing struct{ Content }
-
-func (c onlyGrowing) Resize(size int64) error {
-	if size <= c.Size() {
-		return nil
-	}
-	return c.Content.Resize(size)
 }
 
 // verifyShared is Verify for a clone that has no objects of its own.
@@ -106,7 +96,7 @@ func verifyShared(ctx context.Context, a *archive.Archive, e *inventory.Entry, d
 		c.Chunks = len(objects.Chunks)
 	}
 	if err == nil && data {
-		_, err = plan.Restore(ctx, countingSink{&c.Bytes}, func(int) {})
+		c.Bytes, err = plan.ReadAll(ctx)
 	}
 	if archive.IsUnreadable(err) {
 		c.Damaged(err)
@@ -114,15 +104,3 @@ func verifyShared(ctx context.Context, a *archive.Archive, e *inventory.Entry, d
 	}
 	return err
 }
-
-// countingSink is a Sink that only counts the written bytes.
-type countingSink struct{ bytes *int64 }
-
-func (s countingSink) Write(p []byte, _ int64) error {
-	*s.bytes += int64(len(p))
-	return nil
-}
-
-func (countingSink) Zero(_, _ int64) error { return nil }
-
-func (countingSink) Resize(int64) error { return nil }

@@ -13,7 +13,7 @@ import (
 // Comes from: a standby, which holds an earlier state of the volume. Does: fetches the packs in which a base differs
 // from that state. Goes to: the standby's content.
 
-// Content is the existing volume that a Patcher reads and changes.
+// Content is the existing volume that a Patcher reads and changes. Its Resize must ignore a size that it has already.
 type Content interface {
 	Sink
 	Size() int64

@@ -72,7 +72,6 @@ func (s *Stage) sharesBase(o *Stage) bool {
 }
 
 // Advance changes content, which holds exactly the earlier stage from, into stage s, and returns the moment reached.
-// Resize must ignore a size that the content has already.
 func (s *Stage) Advance(ctx context.Context, from *Stage, content Content) (archive.TimedPos, error) {
 	s.Archive.Store = objstore.WithRetries(s.Archive.Store, objstore.WorkPatience, s.Waits)
 	start := from.last

@@ -59,3 +59,21 @@ func VerifyPinned(ctx context.Context, a *archive.Archive, data bool, by archive
 		before = after
 	}
 }
+
+// ReadAll restores the plan to nowhere, which shows that all its objects can be read. It returns the bytes written.
+func (p *Plan) ReadAll(ctx context.Context) (bytes int64, err error) {
+	_, err = p.Restore(ctx, countingSink{&bytes}, func(int) {})
+	return bytes, err
+}
+
+// countingSink is a Sink that only counts the written bytes.
+type countingSink struct{ bytes *int64 }
+
+func (s countingSink) Write(p []byte, _ int64) error {
+	*s.bytes += int64(len(p))
+	return nil
+}
+
+func (countingSink) Zero(_, _ int64) error { return nil }
+
+func (countingSink) Resize(int64) error { return nil }

@@ -56,7 +56,7 @@ func (x *session) copyShared(ctx context.Context, state archive.SharedState) err
 		return err
 	}
 	x.copies++
-	if err := x.patcher.PatchWhole(ctx, plan, work.Reach); err != nil || x.source.Size <= x.v.State().Size {
+	if err := x.patcher.PatchWhole(ctx, plan, work.Reach); err != nil {
 		return err
 	}
 	return x.patcher.To.Resize(x.source.Size)

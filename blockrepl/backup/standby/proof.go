@@ -257,17 +257,10 @@ func (c *comparer) compareCopy(ctx context.Context) error {
 	c.Comparison, err = uploader.Of(c.v).Meter().CompareSnapshot(ctx, src, plan, s.Number, false)
 	if err == nil && len(c.Differing) > 0 {
 		plan.Gate = c.a.Gate
-		_, c.irreplaceable = plan.Restore(ctx, nowhere{}, func(int) {})
+		_, c.irreplaceable = plan.ReadAll(ctx)
 	}
 	return err
 }
-
-// nowhere is the restore.Sink of a restore that only shows that all its objects can be read.
-type nowhere struct{}
-
-func (nowhere) Write([]byte, int64) error { return nil }
-func (nowhere) Zero(_, _ int64) error     { return nil }
-func (nowhere) Resize(int64) error        { return nil }
 
 func (c *comparer) pinner() archive.Pinner {
 	return c.server.Uploader().Pinner(archive.Verifying, c.v.Name())

@@ -125,7 +125,12 @@ type resizableContent struct {
 
 func (g resizableContent) Size() int64 { return g.v.State().Size }
 
-func (g resizableContent) Resize(size int64) error { return g.grow(size) }
+func (g resizableContent) Resize(size int64) error {
+	if size <= g.Size() {
+		return nil
+	}
+	return g.grow(size)
+}
 
 // attach connects this session as the standby's only writer, which stops earlier sessions from writing.
 func (x *session) attach(ctx context.Context) (err error) {
