@@ -275,15 +275,11 @@ func (ch *choice) rowsOf(h *terms.Holder) (rows []volumeRow) {
 	for _, id := range volumesOf(h) {
 		row := ch.row(h.Name, id)
 		if !ch.isOwn(id) || !ch.at.IsZero() {
-			row.fail(refusal(h.Err.Error(), "restore it by its id: "+ch.restoreByID(id)+restorewatch.AtFlag(ch.request.At)))
+			row.fail(refusal(h.Err.Error(), "restore it by its id: "+restorewatch.RestoreByID(ch.request, row.SourceUUID, ch.request.At)))
 		}
 		rows = append(rows, row)
 	}
 	return rows
-}
-
-func (ch *choice) restoreByID(id record.VolumeID) string {
-	return fmt.Sprintf("blockrepl backup restore NEW --source %s%s%s", shortID(id.String()), restorewatch.ArchiveFlags(ch.request.ArchivePlace), restorewatch.SnapshotsFlag(ch.request))
 }
 
 // sourceOf returns the archived volume to read for the name of h. The name's holder may be a volume of this cluster
@@ -311,8 +307,7 @@ func (ch *choice) failNamesakes(rows []volumeRow) {
 	for i := range rows {
 		row := &rows[i]
 		if ids := byName[row.Volume]; row.isPending() && len(ids) > 1 && ch.own.VolumeByID(row.SourceUUID) == nil {
-			row.fail(refusal(strings.Join(ids, " and ")+" both have this name", fmt.Sprintf("see %s, then: blockrepl backup restore NEW --source %s%s",
-				ch.listCommand(), shortID(row.SourceUUID), restorewatch.ArchiveFlags(ch.request.ArchivePlace))))
+			row.fail(refusal(strings.Join(ids, " and ")+" both have this name", "see "+ch.listCommand()+", then: "+restorewatch.RestoreByID(ch.request, row.SourceUUID, "")))
 		}
 	}
 }
@@ -345,7 +340,7 @@ func (ch *choice) leftOut(rows []volumeRow, cluster string) (left []volumeRow) {
 		row.SourceUUID = e.Volume.String()
 		row.Outcome = client.RestoreLeftOut
 		row.Reason = why
-		row.Next = ch.restoreByID(e.Volume)
+		row.Next = restorewatch.RestoreByID(ch.request, row.SourceUUID, "")
 		left = append(left, row)
 	}
 	return left

@@ -221,8 +221,7 @@ func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVol
 		err = fmt.Errorf("the volume %s exists in this cluster, and only a new volume can be restored with snapshots", there.Name)
 	}
 	if err != nil {
-		return refusal(err.Error(), fmt.Sprintf("restore the volume under another name: blockrepl backup restore NEW --source %s%s%s%s",
-			shortID(at.Source), restorewatch.ArchiveFlags(at.request.ArchivePlace), restorewatch.AtFlag(at.q.To), restorewatch.SnapshotsFlag(at.request)))
+		return refusal(err.Error(), "restore the volume under another name: "+restorewatch.RestoreByID(at.request, at.Source, at.q.To))
 	}
 	at.into = there.Name
 	at.UUID = there.UUID

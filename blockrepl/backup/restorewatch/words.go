@@ -31,21 +31,17 @@ func ArchiveFlags(p client.ArchivePlace) (flags string) {
 	return flags
 }
 
-// AtFlag returns the --at flag for a point in time, with a leading space. It returns "" if at is empty, which means the
-// newest state.
-func AtFlag(at string) string {
-	if at == "" {
-		return ""
+// RestoreByID returns the command that restores the archived volume with that uuid under a new name. It has the archive
+// of q, and its choice of snapshots. at is "" for the newest state.
+func RestoreByID(q *client.RestoreJobRequest, uuid, at string) string {
+	command := fmt.Sprintf("blockrepl backup restore NEW --source %.8s%s", uuid, ArchiveFlags(q.ArchivePlace))
+	if at != "" {
+		command += " --at " + at
 	}
-	return " --at " + at
-}
-
-// SnapshotsFlag returns the flag --with-snapshots, with a leading space, if the request has it.
-func SnapshotsFlag(q *client.RestoreJobRequest) string {
 	if q.WithSnapshots {
-		return " --with-snapshots"
+		command += " --with-snapshots"
 	}
-	return ""
+	return command
 }
 
 // SnapshotsStay returns the message that a restored volume's snapshots stay in the archive, with the command that
@@ -197,7 +193,7 @@ func failureOf(job *client.RestoreJob, q *client.RestoreJobRequest) error {
 	}
 	next := "the same command continues, and skips the volumes that are completely restored"
 	if job.At != "" && strings.HasPrefix(q.At, "-") {
-		next = "repeat the command with" + AtFlag(job.At) + "; it continues, and skips the volumes that are completely restored"
+		next = "repeat the command with --at " + job.At + "; it continues, and skips the volumes that are completely restored"
 	}
 	failed := withOutcome(job, client.RestoreFailed)
 	switch {
