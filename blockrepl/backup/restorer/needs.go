@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/inventory"
@@ -53,10 +52,15 @@ func (s *Service) isRecoveredFrom(id, source record.VolumeID) bool {
 	return slices.ContainsFunc(entry.Terms, func(e terms.Event) bool { return e.Cause == terms.Recovered && e.Origin.Volume == source })
 }
 
+// archiveID tells the archives apart that a server has used since its start.
+type archiveID struct{ store, key string }
+
 // Needs returns the states of the volume of archive a that other volumes depend on. The volumes of a server that does not
 // answer count only as far as the archive describes them. Needs implements uploader.NeededFunc.
 func (s *Service) Needs(ctx context.Context, a *archive.Archive) ([]retention.Need, error) {
-	c, err := s.catalog.get(ctx, a)
+	// Each reading lists the volumes again, because an outdated catalog could miss a need, but reads only those that have changed.
+	reader, _ := s.catalogs.LoadOrStore(archiveID{a.Store.String(), string(a.Key)}, inventory.NewCatalogReader(archive.NewHeartbeats(), inventory.EntryKept))
+	c, err := reader.(*inventory.CatalogReader).Read(ctx, a.Store, a.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -71,25 +75,4 @@ func (s *Service) Needs(ctx context.Context, a *archive.Archive) ([]retention.Ne
 	}
 	described, err := retention.Needs(ctx, c, a)
 	return slices.Concat(ours, described), cmp.Or(err, ctx.Err())
-}
-
-// cachedCatalog reads the catalog of the server's own archive. Each reading lists the volumes again, because an outdated
-// catalog could miss a need, but reads only those that have changed.
-type cachedCatalog struct {
-	mu     sync.Mutex               // guards the other fields
-	reader *inventory.CatalogReader // valid for the store and key below
-	store  string
-	key    archive.Key
-}
-
-func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*inventory.Catalog, error) {
-	c.mu.Lock()
-	if c.reader == nil || c.store != a.Store.String() || !slices.Equal(c.key, a.Key) {
-		c.reader = inventory.NewCatalogReader(archive.NewHeartbeats(), inventory.EntryKept)
-		c.store = a.Store.String()
-		c.key = a.Key
-	}
-	reader := c.reader
-	c.mu.Unlock()
-	return reader.Read(ctx, a.Store, a.Key)
 }

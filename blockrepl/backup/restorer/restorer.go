@@ -13,6 +13,7 @@ package restorer
 
 import (
 	"context"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
@@ -28,7 +29,7 @@ type Service struct {
 	server   *server.Server
 	populate *populate.Service
 	resize   ResizeFunc
-	catalog  cachedCatalog
+	catalogs sync.Map // archiveID → *inventory.CatalogReader
 }
 
 // New returns the Service of the server that p belongs to. Only a restore with snapshots calls resize.
