@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -25,6 +24,8 @@ const (
 	pollMin, pollMax = 20 * time.Millisecond, time.Second
 	// pollWait is the timeout of one request for a restore job's state.
 	pollWait = 20 * time.Second
+	// progressWait is the timeout of one request for its progress.
+	progressWait = 3 * time.Second
 	// silenceMax is how long the server may fail to report on the job, for example because it restarts.
 	silenceMax = time.Minute
 )
@@ -37,8 +38,9 @@ type Watcher struct {
 	Out, Warnings io.Writer
 	// Cancel is the command line that the messages suggest for canceling a job, without the job's id.
 	Cancel string
-	// Seen, if not nil, is called with each state of the running job, before its new lines are printed.
-	Seen func(*client.RestoreJob)
+	// Progress, if not nil, gets the job's progress after each poll. It gets nil before further lines are printed, so that
+	// a terminal can erase its progress line.
+	Progress func(*client.WorkStatus)
 
 	printed map[int]bool // the volumes whose outcome was printed, by index in the job
 }
@@ -84,6 +86,7 @@ func (w *Watcher) Run(ctx context.Context) (*client.RestoreJob, error) {
 func (w *Watcher) watch(ctx context.Context, job *client.RestoreJob) error {
 	heard := time.Now()
 	pause := time.Duration(0)
+	defer w.show(nil)
 	for job.State == client.RestoreJobRunning {
 		pause = backoff.Between(pollMin, pollMax).Next(pause)
 		if !clock.Sleep(ctx, pause) {
@@ -101,10 +104,10 @@ func (w *Watcher) watch(ctx context.Context, job *client.RestoreJob) error {
 		now.Joined = job.Joined
 		*job = now
 		heard = time.Now()
-		if w.Seen != nil {
-			w.Seen(job)
-		}
+		work := w.workOf(ctx, job)
+		w.show(nil)
 		w.printOutcomes(job)
+		w.show(work)
 	}
 	return nil
 }
@@ -122,14 +125,27 @@ func (w *Watcher) printOutcomes(job *client.RestoreJob) {
 	}
 }
 
-// Work finds the restore job in the list of all servers' background jobs, whose entry shows its progress. It returns
-// nil if no server runs the job now.
-func Work(list *client.JobList, job *client.RestoreJob) *client.Job {
-	i := slices.IndexFunc(list.Jobs, func(j client.Job) bool {
-		return j.Kind == client.RestoreJobKind && j.Server == job.Server && strings.HasPrefix(j.Detail, "job "+job.ID)
-	})
-	if i < 0 {
+func (w *Watcher) show(work *client.WorkStatus) {
+	if w.Progress != nil {
+		w.Progress(work)
+	}
+}
+
+// workOf returns the job's progress from the list of all servers' background jobs. It returns nil if nobody wants that, or
+// no server runs the job now.
+func (w *Watcher) workOf(ctx context.Context, job *client.RestoreJob) *client.WorkStatus {
+	if w.Progress == nil {
 		return nil
 	}
-	return &list.Jobs[i]
+	ctx, cancel := context.WithTimeout(ctx, progressWait)
+	defer cancel()
+	nearest := *w.Admin
+	nearest.Server = ""
+	list, _ := nearest.Jobs(ctx, false) // the next poll reports a failing server
+	for _, j := range list.Jobs {
+		if j.Kind == client.RestoreJobKind && j.Server == job.Server && strings.HasPrefix(j.Detail, "job "+job.ID) {
+			return &client.WorkStatus{DoneBytes: j.DoneBytes, TotalBytes: j.TotalBytes, LeftSeconds: j.LeftSeconds, Waits: j.Obstacle}
+		}
+	}
+	return nil
 }

@@ -1,10 +1,8 @@
 package commands
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restorewatch"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
@@ -19,14 +17,14 @@ import (
 func runRestoreJob(c *cli.Context, a *client.Client, request client.RestoreJobRequest) error {
 	ctx, cancel := untilTimeout(c)
 	defer cancel()
-	line := &restoreProgress{admin: a, out: c.App.Writer, terminal: c.App.ErrWriter}
+	w := restorewatch.Watcher{Admin: a, Out: c.App.Writer, Warnings: c.App.ErrWriter, Cancel: finding.Run("backup restore", "--cancel").Text, Request: request}
 	if c.Bool("json") {
-		line.out = io.Discard
+		w.Out = io.Discard
 	}
-	w := restorewatch.Watcher{Admin: a, Out: line, Warnings: c.App.ErrWriter, Cancel: finding.Run("backup restore", "--cancel").Text, Seen: line.note, Request: request}
-	stop := pollProgress(ctx, c.App.ErrWriter, line.show)
+	if term.IsTerminal(c.App.ErrWriter) {
+		w.Progress = func(work *client.WorkStatus) { fmt.Fprint(c.App.ErrWriter, eraseLine+restoreProgress(work)) }
+	}
 	job, err := w.Run(ctx)
-	stop()
 	if job != nil && c.Bool("json") {
 		if err := term.PrintJSON(c.App.Writer, job); err != nil {
 			return err
@@ -35,47 +33,16 @@ func runRestoreJob(c *cli.Context, a *client.Client, request client.RestoreJobRe
 	return err
 }
 
-// restoreProgress keeps a progress line on the terminal, below the report that a restore job is printing.
-type restoreProgress struct {
-	admin         *client.Client
-	out, terminal io.Writer
-
-	mu    sync.Mutex // guards the fields below, and the output
-	job   client.RestoreJob
-	shown bool
-}
-
-func (p *restoreProgress) note(job *client.RestoreJob) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.job = client.RestoreJob{ID: job.ID, Server: job.Server}
-}
-
-// Write prints text from the job's report, after erasing the progress line.
-func (p *restoreProgress) Write(text []byte) (int, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.shown {
-		fmt.Fprint(p.terminal, eraseLine)
-		p.shown = false
-	}
-	return p.out.Write(text)
-}
-
-func (p *restoreProgress) show(ctx context.Context) {
-	list, _ := atServer(p.admin, "", "").Jobs(ctx, false) // ignore errors; restorewatch.Watcher reports a failing server
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	work := restorewatch.Work(&list, &p.job)
+// restoreProgress returns the progress line of a restore job, or "" for nil.
+func restoreProgress(work *client.WorkStatus) string {
 	if work == nil {
-		return
+		return ""
 	}
 	text := workText(&client.WorkStatus{What: "restore", DoneBytes: work.DoneBytes, TotalBytes: work.TotalBytes, LeftSeconds: work.LeftSeconds})
-	if work.Obstacle != "" {
+	if work.Waits != "" {
 		text += "; for its last obstacle see: " + finding.Run("jobs").Text
 	}
-	fmt.Fprint(p.terminal, eraseLine+text)
-	p.shown = true
+	return text
 }
 
 func cancelRestores(c *cli.Context, a *client.Client) error {

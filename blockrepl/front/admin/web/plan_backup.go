@@ -53,12 +53,9 @@ func planRestore(ctx context.Context, in *input, p *plan) error {
 // runRestore starts a restore job, and reports its progress until it ends.
 func runRestore(ctx context.Context, c *client.Client, q client.RestoreJobRequest, progress progressFunc) (*client.RestoreJob, error) {
 	w := restorewatch.Watcher{Admin: c, Request: q, Out: io.Discard, Warnings: io.Discard, Cancel: "blockrepl backup restore --cancel"}
-	w.Seen = func(job *client.RestoreJob) {
-		soon, cancel := context.WithTimeout(ctx, detailWait)
-		defer cancel()
-		list, _ := c.Jobs(soon, false) // after an error the page keeps showing the earlier progress
-		if work := restorewatch.Work(&list, job); work != nil {
-			progress(client.WorkStatus{DoneBytes: work.DoneBytes, TotalBytes: work.TotalBytes, LeftSeconds: work.LeftSeconds, Waits: work.Obstacle})
+	w.Progress = func(work *client.WorkStatus) {
+		if work != nil { // otherwise the page keeps showing the earlier progress
+			progress(*work)
 		}
 	}
 	job, err := w.Run(ctx)
