@@ -215,11 +215,7 @@ func (p *plan) checkCluster(archived string) error {
 
 // entry returns the archived volume with a uuid, or nil.
 func (p *plan) entry(uuid string) *inventory.Entry {
-	var id record.VolumeID
-	if id.UnmarshalText([]byte(uuid)) != nil {
-		return nil
-	}
-	return p.catalog.Entry(id)
+	return p.catalog.Entry(directory.ParseUUID(uuid))
 }
 
 // prepare plans the restore of one volume. An error fails only that volume. If confirm is set, prepare also plans a

@@ -113,7 +113,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	}
 	r.Done = true
 	if !strings.HasPrefix(v.Name(), client.DrillName("")) { // the directory would keep an entry for each drill
-		run.rememberShare(v.UUID())
+		restored := cmp.Or(directory.ParseUUID(r.UUID), v.UUID()) // a restore from staging images has made another volume
+		s.server.Shares().Remember(restored, r.Share)
 	}
 	r.Seconds = time.Since(began).Seconds()
 	if run.v != nil {
@@ -130,15 +131,6 @@ func (r *restoration) takeOver(ctx context.Context) (*populate.Job, error) {
 	}
 	r.owns = r.owns || err == nil
 	return earlier, err
-}
-
-// rememberShare gives the restored volume the archived volume's share as a dormant one. target is the volume that the
-// request has named. A restore from staging images makes another volume.
-func (r *restoration) rememberShare(target record.VolumeID) {
-	if r.report.UUID != "" {
-		_ = target.UnmarshalText([]byte(r.report.UUID)) // this package has formatted it
-	}
-	r.server.Shares().Remember(target, r.report.Share)
 }
 
 // throughJournal restores by writing the content to the volume as a client would, so that every write passes through
