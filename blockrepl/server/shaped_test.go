@@ -3,12 +3,15 @@ package server_test
 import (
 	"bytes"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer/peertest"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
@@ -210,6 +213,45 @@ func TestCloneToAnotherServerIsCompressed(t *testing.T) {
 		}
 		c.ConnectTo(1, "clone").WantRead(0, data)
 	})
+}
+
+func TestRestoreLeavesItsServerOnce(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	data := servertest.Noise(servertest.Seeded(t), 32<<20)
+	servertest.InBubble(t, 1, func(o *Options) { o.Archive, o.Rand = &uploader.Options{Store: store}, rand.Uint64 }, func(t *testing.T, c *servertest.Cluster) {
+		c.Volume.Size = int64(len(data))
+		c.Start(0)
+		conn := c.Connect(0, "client")
+		for off := 0; off < len(data); off += 4 << 20 {
+			conn.Write(int64(off), data[off:][:4<<20])
+		}
+		c.AwaitArchive(0)
+	})
+	for name, job := range map[string]struct {
+		harm                 func(*peertest.Shaped)
+		sentMost, speedLeast float64
+	}{
+		"sound":   {func(*peertest.Shaped) {}, 1.08, 0.6}, // the last batch goes directly
+		"slow":    {func(n *peertest.Shaped) { n.Host("b").SetRate(linkRate / 10); n.Host("c").SetRate(linkRate / 10) }, 2.02, 0.2},
+		"cut off": {func(n *peertest.Shaped) { n.Cut("b", "c") }, 3.02, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onShapedLinks(t, 3, func(t *testing.T, c *shapedCluster) {
+				c.Must(c.Operator(0).Create(t.Context(), "new.partial", client.CreateRequest{SizeBytes: int64(len(data)), Servers: []string{"a", "b", "c"}}))
+				c.load(c.noise(1<<20), 4, 8<<20) // so that the first batches find a queue too
+				job.harm(c.net)
+				before, start := c.net.Host("a").Sent(), time.Now()
+				r, err := c.Operator(0).FromArchive(t.Context(), "new.partial",
+					client.FromArchiveRequest{URL: store.String(), Volume: "vol0", As: &client.FinalVolume{Name: "new"}})
+				sent, speed := float64(c.net.Host("a").Sent()-before)/float64(len(data)), float64(len(data))/time.Since(start).Seconds()/linkRate
+				t.Logf("the server sends %.3f bytes for a byte, at a speed of %.2f", sent, speed)
+				if err != nil || r.State != client.StateHealthy || sent > job.sentMost || speed < job.speedLeast {
+					t.Fatalf("the volume is %s (%v), want at most %v bytes for a byte, and a speed of %v", r.State, err, job.sentMost, job.speedLeast)
+				}
+				c.ConnectTo(2, "new").WantRead(int64(len(data)-16<<20), data[len(data)-16<<20:])
+			})
+		})
+	}
 }
 
 // A large write is compressed aside, and a later small write or zero of the same connection must not overtake it.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/staging"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -40,6 +41,8 @@ type feed struct {
 	spec staging.Spec
 	gate *pacer.Gate
 	send func(ctx context.Context, to record.ServerID, batch []byte) error
+	// detour returns those of servers that have got the batch from each other.
+	detour func(servers []record.ServerID, number uint64, batch []byte) []record.ServerID
 	// enough reports whether staging images on these servers suffice to create the volume.
 	enough func(servers []record.ServerID) bool
 	// holds reports whether this server's staging image already has the data p at off. It is nil unless all staging
@@ -138,6 +141,7 @@ func (f *feed) flush(note string, last bool) error {
 	batch := endBatch(f.open, &staging.Batch{Key: f.spec.Key, Volume: f.spec.Volume, Number: f.number, Note: note, Last: last})
 	sent := sentBatch{f.covered, make(chan struct{})}
 	f.inflight = append(f.inflight, sent)
+	number := f.number
 	f.number++
 	f.open = nil
 	f.covered = record.Extent{}
@@ -147,7 +151,7 @@ func (f *feed) flush(note string, last bool) error {
 		defer close(sent.done)
 		defer endStep()
 		var all sync.WaitGroup
-		for _, id := range servers {
+		for _, id := range roster.Without(servers, f.detour(servers, number, batch)...) {
 			all.Go(func() { f.note(id, f.send(f.ctx, id, batch)) })
 		}
 		all.Wait()

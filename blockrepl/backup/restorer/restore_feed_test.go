@@ -51,6 +51,7 @@ func TestFeedSkipsOnlyWritesThatNoOtherPrecedes(t *testing.T) {
 		self, disk, sent := record.MustServerID("a"), make([]byte, compareMin), 0
 		f := &feed{ctx: t.Context(), self: self, servers: []record.ServerID{self}, enough: func([]record.ServerID) bool { return true }}
 		f.linkWait = func() time.Duration { return 0 }
+		f.detour = func([]record.ServerID, uint64, []byte) []record.ServerID { return nil }
 		f.send = func(_ context.Context, _ record.ServerID, encoded []byte) error {
 			b, err := decodeBatch(encoded)
 			time.Sleep(time.Duration(b.Number+1) * time.Millisecond)

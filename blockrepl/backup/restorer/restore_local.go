@@ -186,6 +186,9 @@ func (r *restoration) newFeed(ctx context.Context, p *populate.Partial) *feed {
 		_, err := step.Call(ctx, r.server.Relay, to, batch)
 		return err
 	}
+	f.detour = func(servers []record.ServerID, number uint64, batch []byte) []record.ServerID {
+		return r.detour(ctx, r.v, servers, number, batch)
+	}
 	f.linkWait = func() (wait time.Duration) {
 		f.mu.Lock()
 		servers := f.servers

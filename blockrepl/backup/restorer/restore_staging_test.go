@@ -33,7 +33,8 @@ func TestStagingImageTakesTheBatchesOfOneRunInOrder(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		c.Must(nil, put(1, 0, "one", false))
 		c.Must(nil, <-early)
-		if put(1, 1, "two again", false) == nil || put(1, 3, "after a gap", true) == nil || stagingImages.Complete(run(1).Volume) {
+		c.Must(nil, put(1, 1, "two again", false)) // as after a detour whose answer was lost
+		if put(1, 3, "after a gap", true) == nil || stagingImages.Complete(run(1).Volume) {
 			t.Error("a batch was taken out of order")
 		}
 		c.Must(nil, begin(2, 1))

@@ -45,6 +45,7 @@ func (s *Service) Serve() {
 	populate.ServeStep(s.populate, progressStep, s.serveProgress)
 	populate.ServeStep(s.populate, beginStep, s.serveBegin)
 	populate.ServeStep(s.populate, batchStep, s.serveBatch)
+	populate.ServeStep(s.populate, detourStep, s.serveDetour)
 	forgottenRoute.Serve(s.server.Relay, s.serveForgotten)
 	needsRoute.Serve(s.server.Relay, s.localNeeds)
 	s.server.Uploader().OnPrune(s.Needs)

@@ -4,9 +4,9 @@ import "time"
 
 // The limits of detours, each with the behavior when it is reached.
 const (
-	// waitLeast is how long bytes must have waited for a link before it counts as the limit. A shorter wait costs less
+	// WaitLeast is how long bytes must have waited for a link before it counts as the limit. A shorter wait costs less
 	// than a further hop.
-	waitLeast = 500 * time.Microsecond
+	WaitLeast = 500 * time.Microsecond
 	// pieceTime is how long the link needs for the frame of one detour, unless that has a single record. A relay passes
 	// on only whole frames, so the master's link would be idle meanwhile if one frame held all writes in flight.
 	pieceTime = time.Millisecond

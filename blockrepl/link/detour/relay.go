@@ -14,11 +14,16 @@ type Queue struct {
 	Rate   int64 // bytes a second; 0: unknown
 }
 
+// Declines reports whether the sender, where bytes wait for so long, had better reach the target itself.
+func (q Queue) Declines(wait time.Duration) bool {
+	return !q.Up || q.Unsent > declineBytes || Takes(q.Unsent, q.Rate) > declineSlack+declineTimes*wait
+}
+
 // Pass returns the message with which a relay passes the records of m on to one target. The caller passes it to Release
 // once it is written. If the master had better send the records itself, Pass returns the message that tells it so.
 // m has at least one record.
 func Pass(m *wire.PassOn, to record.ServerID, q Queue) (*wire.Passed, *wire.Missed) {
-	if !q.Up || q.Unsent > declineBytes || Takes(q.Unsent, q.Rate) > declineSlack+declineTimes*time.Duration(m.Wait) {
+	if q.Declines(time.Duration(m.Wait)) {
 		return nil, &wire.Missed{Epoch: m.Epoch, To: to, First: m.Records[0].Seq}
 	}
 	for _, rec := range m.Records {

@@ -78,7 +78,7 @@ func (r *Router) Route(now time.Duration, f Frame, links []Link) (wire.Message, 
 		*r = Router{PatienceMax: r.PatienceMax, epoch: a.Epoch, relays: map[record.ServerID]*reputation{}}
 	}
 	r.dropCommitted(a.Commit)
-	links = slices.DeleteFunc(links, func(l Link) bool { return l.Wait < waitLeast })
+	links = slices.DeleteFunc(links, func(l Link) bool { return l.Wait < WaitLeast })
 	// If only one link has a queue, then that slave's path is the limit, and not the master's link.
 	limited := len(links) > 1 && slices.ContainsFunc(links, isOwn)
 	if first > r.frontier {

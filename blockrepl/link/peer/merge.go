@@ -50,10 +50,8 @@ func (l *Link) passOn(v Volume, m *wire.PassOn) {
 	for _, id := range m.To {
 		var q detour.Queue
 		target := l.links.To(id)
-		if target != nil && target.version >= wire.DetourVersion && isInSync(v, id) {
-			q.Up = true
-			q.Unsent, q.Rate = target.gauge.backlog()
-			q.Unsent += target.out.queuedBytes()
+		if isInSync(v, id) {
+			q = target.Queue()
 		}
 		if passed, missed := detour.Pass(m, id, q); passed != nil {
 			target.Send(v.Tag(), passed)
@@ -61,6 +59,15 @@ func (l *Link) passOn(v Volume, m *wire.PassOn) {
 			l.Send(v.Tag(), missed)
 		}
 	}
+}
+
+// Queue describes the link for a relay. l may be nil.
+func (l *Link) Queue() detour.Queue {
+	if l == nil || l.version < wire.DetourVersion {
+		return detour.Queue{}
+	}
+	unsent, rate := l.gauge.backlog()
+	return detour.Queue{Up: true, Unsent: unsent + l.out.queuedBytes(), Rate: rate}
 }
 
 // mergers holds a merger for each volume whose master, at the other end of the link, has used a detour.

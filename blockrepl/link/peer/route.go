@@ -49,6 +49,18 @@ func (ls *Links) appendDetourLinks(dst []detour.Link, v Volume) []detour.Link {
 	return dst
 }
 
+// Busy returns those of servers that can be relays and targets, and whose links have a queue. wait is the longest there.
+func (ls *Links) Busy(servers []record.ServerID) (busy []record.ServerID, wait time.Duration) {
+	for _, id := range servers {
+		if l := ls.To(id); l != nil && l.takesDetours() {
+			if peak, _ := l.gauge.peak(); peak >= detour.WaitLeast {
+				busy, wait = append(busy, id), max(wait, peak)
+			}
+		}
+	}
+	return busy, wait
+}
+
 func (ls *Links) routerOf(v Volume) *router {
 	r, ok := ls.routers.Load(v)
 	if !ok {

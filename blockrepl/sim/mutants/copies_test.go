@@ -33,10 +33,10 @@ var copying = area{"blockrepl", []mutation{
 
 	// Restores.
 	{"apply the batches of a restore in any order", test("TestStagingImageTakesTheBatchesOfOneRunInOrder"), edits{
-		{"if ours && d.next == b.Number {", "if ours {"},
+		{"if ours && d.next >= b.Number {", "if ours {"},
 	}},
 	{"apply a batch of an earlier run", test("TestStagingImageTakesTheBatchesOfOneRunInOrder"), edits{
-		{"d.spec.Volume == b.Volume && ", ""},
+		{" && d.spec.Volume == b.Volume", ""},
 	}},
 	{"continue the draft of an unknown run", test("TestStagingImageTakesTheBatchesOfOneRunInOrder"), edits{
 		{"d.spec.Volume != s.Keep || ", ""},

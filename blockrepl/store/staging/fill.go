@@ -82,13 +82,16 @@ func (ds *Images) Begin(ctx context.Context, o Spec, s Start) error {
 }
 
 // Put applies a batch to its staging image, once the batches before it are applied. The last batch makes the image
-// complete. After a disk error the staging image is deleted.
+// complete. After a disk error the staging image is deleted. A batch that comes a second time changes nothing.
 func (ds *Images) Put(ctx context.Context, b *Batch) error {
 	d, err := ds.awaitBatch(ctx, b)
 	if err != nil {
 		return err
 	}
 	defer ds.unlock(d)
+	if b.Number < d.next {
+		return nil
+	}
 	if err = ds.server.CheckSpace(d.img); err == nil {
 		err = d.img.Apply(b.Changes)
 	}
@@ -109,16 +112,16 @@ func (ds *Images) Put(ctx context.Context, b *Batch) error {
 	return nil
 }
 
-// awaitBatch waits until b is the next batch of its staging image, and returns that image locked.
+// awaitBatch waits until the batches before b are applied, and returns their staging image locked.
 func (ds *Images) awaitBatch(ctx context.Context, b *Batch) (*stagingImage, error) {
 	for {
 		d, err := ds.lock(ctx, b.Key, false)
 		if d == nil {
 			return nil, errors.Join(err, errNotBegun)
 		}
-		ours := d.img != nil && d.spec.Volume == b.Volume && d.next <= b.Number
+		ours := d.img != nil && d.spec.Volume == b.Volume
 		moved := d.moved
-		if ours && d.next == b.Number {
+		if ours && d.next >= b.Number {
 			return d, nil
 		}
 		ds.unlock(d)
