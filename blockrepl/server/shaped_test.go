@@ -254,6 +254,24 @@ func TestRestoreLeavesItsServerOnce(t *testing.T) {
 	}
 }
 
+func TestCatchUpGetsZstd(t *testing.T) {
+	onShapedLinks(t, 3, func(t *testing.T, c *shapedCluster) {
+		data := c.table(16 << 20)
+		c.Must(servertest.Command[client.SetReport](t.Context(), c.Vol(0), "set", `{"on_degraded":"continue"}`))
+		c.Stop(2, true)
+		for off := 0; off < len(data); off += 8 << 10 {
+			c.conn.Write(int64(off), data[off:][:8<<10])
+		}
+		before := c.net.Host("a").Sent()
+		c.Start(2)
+		c.AwaitHealthy(0, 2)
+		if got := float64(c.net.Host("a").Sent()-before) / float64(len(data)) / packed(data[:8<<10], record.CodecS2); got > 0.85 {
+			t.Errorf("the link carries %.2f bytes for a stored byte", got)
+		}
+		c.Connect(2, "client").WantRead(0, data)
+	})
+}
+
 // A large write is compressed aside, and a later small write or zero of the same connection must not overtake it.
 func TestWritesOfAConnectionKeepTheirOrder(t *testing.T) {
 	onShapedLinks(t, 3, func(t *testing.T, c *shapedCluster) {

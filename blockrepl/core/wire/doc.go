@@ -1,6 +1,6 @@
 // Package wire implements the protocol between servers: the handshake, the frames and their messages. Any
 // input yields a message or an error, lengths are checked against limits.go before anything is allocated,
-// every flipped bit is detected, and records travel exactly as the journals store them. Ordering, timeouts,
+// every flipped bit is detected, and records arrive exactly as the journals store them. Ordering, timeouts,
 // retries and encryption are left to the link and the state machine.
 //
 // It has no goroutines, no clock and no sockets. A [Writer] and a [Reader] belong
@@ -125,6 +125,7 @@
 //	43 Detour         epoch, u64 commit, u64 floor, server via, u64 first, pos last, i64 within
 //	44 Missed         epoch, server to, u64 first
 //	45 Jammed         i64 every
+//	46 Packed         u32 length, blob data: the body of an Append, compressed with zstd
 //
 // Greeting is the released name of [StatusMessage], and Rest is the released name of [Quiesce].
 //

@@ -400,3 +400,8 @@ func (m *Missed) fields(c *coder) {
 	c.server("to", &m.To)
 	c.seq("first", &m.First)
 }
+
+func (m *Packed) fields(c *coder) {
+	c.u32("length", &m.Length)
+	c.blob("data", &m.Data)
+}

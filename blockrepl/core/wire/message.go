@@ -57,6 +57,7 @@ var makers = [1 << 8]func() coded{
 	TypeDetour:        empty[Detour],
 	TypeMissed:        empty[Missed],
 	TypeJammed:        empty[Jammed],
+	TypePacked:        empty[Packed],
 }
 
 func empty[M any]() coded { return any(new(M)).(coded) }

@@ -49,6 +49,7 @@ const (
 	TypeDetour        Type = 43
 	TypeMissed        Type = 44
 	TypeJammed        Type = 45
+	TypePacked        Type = 46
 )
 
 func (*StatusMessage) messageType() Type { return TypeStatusMessage }
@@ -95,3 +96,4 @@ func (*Passed) messageType() Type        { return TypePassed }
 func (*Detour) messageType() Type        { return TypeDetour }
 func (*Missed) messageType() Type        { return TypeMissed }
 func (*Jammed) messageType() Type        { return TypeJammed }
+func (*Packed) messageType() Type        { return TypePacked }

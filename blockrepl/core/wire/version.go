@@ -10,7 +10,7 @@ const (
 	OldestVersion = 7
 )
 
-// DetourVersion is the first version with PassOn, Passed, Detour and Missed.
+// DetourVersion is the first version with PassOn, Passed, Detour, Missed and Packed.
 const DetourVersion = 8
 
 // JammedVersion is the first version with Jammed, and the first in which a busy link still carries every Beat.

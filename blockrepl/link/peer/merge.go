@@ -18,6 +18,12 @@ func (l *Link) receive(v Volume, msg wire.Message) {
 	switch m := msg.(type) {
 	case *wire.Append:
 		l.onAppend(v, m)
+	case *wire.Packed:
+		if a, err := m.Unpack(); err != nil {
+			l.Close(err.Error())
+		} else {
+			l.receive(v, a)
+		}
 	case *wire.PassOn:
 		l.passOn(v, m)
 		l.onAppend(v, &m.Append)

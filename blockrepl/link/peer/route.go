@@ -24,8 +24,12 @@ type router struct {
 // route returns the message that the link sends for a frame, and the last record that it stands for.
 func (l *Link) route(v Volume, f detour.Frame) (wire.Message, record.Seq) {
 	ls, a := l.links, f.Append
+	last := a.Records[len(a.Records)-1].Seq
+	if l.takesDetours() && last <= a.Commit && !isInSync(v, l.Peer()) { // no write waits for these records
+		return wire.Pack(a, l.Wait()), last
+	}
 	if !l.takesDetours() || a.Epoch.Server != ls.cfg.Self {
-		return a, a.Records[len(a.Records)-1].Seq
+		return a, last
 	}
 	r := ls.routerOf(v)
 	now := ls.cfg.Clock()
