@@ -127,7 +127,8 @@ func (f *feed) add(c image.Change) error {
 // flush sends the current batch to the remaining servers. note describes the restore's progress after all changes so
 // far, and last marks the final batch.
 func (f *feed) flush(note string, last bool) error {
-	for len(f.inflight) >= batchesMax {
+	// Few batches go at first, because they are neither compressed nor passed on until a link has shown a queue.
+	for len(f.inflight) >= min(2+int(f.number/2), batchesMax) {
 		f.awaitOldest()
 	}
 	servers, err := f.left()
