@@ -88,7 +88,8 @@ func (f *files) put(dir, path string, b []byte, once bool, moved keepalive) erro
 		moved()
 	}
 	if err == nil {
-		err = errors.Join(tmp.Chmod(f.access()&0o666), f.passToOwner(tmp.Name()))
+		f.passToOwner(tmp.Chown)
+		err = tmp.Chmod(f.access() & 0o666)
 	}
 	if err == nil {
 		err = tmp.Sync()
@@ -126,9 +127,7 @@ func (f *files) makeDir(dir string) error {
 		return err
 	}
 	for _, d := range made {
-		if err := f.passToOwner(d); err != nil {
-			return err
-		}
+		f.passToOwner(func(uid, gid int) error { return os.Lchown(d, uid, gid) })
 	}
 	if mode := f.access(); mode != privateMode {
 		for _, d := range made { // override the umask
@@ -149,15 +148,11 @@ func (f *files) makeDir(dir string) error {
 
 // passToOwner gives what root has created to the archive's owner. Otherwise a command under sudo would leave objects that
 // the servers cannot read.
-func (f *files) passToOwner(path string) error {
+func (f *files) passToOwner(chown func(uid, gid int) error) {
 	var st syscall.Stat_t
-	if os.Geteuid() != 0 || syscall.Stat(f.root, &st) != nil {
-		return nil
+	if os.Geteuid() == 0 && syscall.Stat(f.root, &st) == nil && st.Uid != 0 {
+		_ = chown(int(st.Uid), int(st.Gid)) // a mount that refuses this, such as NFS with root_squash, chooses owners itself
 	}
-	if err := os.Lchown(path, int(st.Uid), int(st.Gid)); !errors.Is(err, fs.ErrPermission) { // NFS may deny that to root
-		return err
-	}
-	return nil
 }
 
 // privateMode is the mode of directories that only one user writes.
