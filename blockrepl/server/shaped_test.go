@@ -248,7 +248,9 @@ func TestRestoreLeavesItsServerOnce(t *testing.T) {
 				if err != nil || r.State != client.StateHealthy || sent > job.sentMost || speed < job.speedLeast {
 					t.Fatalf("the volume is %s (%v), want at most %v bytes for a byte, and a speed of %v", r.State, err, job.sentMost, job.speedLeast)
 				}
-				c.ConnectTo(2, "new").WantRead(int64(len(data)-16<<20), data[len(data)-16<<20:])
+				for _, slave := range []int{1, 2} {
+					c.ConnectTo(slave, "new").WantRead(0, data)
+				}
 			})
 		})
 	}

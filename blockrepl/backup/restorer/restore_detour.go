@@ -54,6 +54,7 @@ func (s *Service) serveDetour(ctx context.Context, v *volume.Volume, q relay.Byt
 		}
 	}
 	v.Share.Populate.Served()
-	step := batchStep.On(v.Name(), v.UUID()).Within(detourTimeouts * s.server.Host().PeerTimeout)
+	// Half the sender's time, so that it still learns who has the batch if one member stalls.
+	step := batchStep.On(v.Name(), v.UUID()).Within(detourTimeouts * s.server.Host().PeerTimeout / 2)
 	return slices.Collect(maps.Keys(step.All(ctx, s.server.Relay, servers, rest[8:]).Answers())), nil
 }
