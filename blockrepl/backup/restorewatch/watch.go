@@ -134,7 +134,7 @@ func (w *Watcher) show(work *client.WorkStatus) {
 // workOf returns the job's progress from the list of all servers' background jobs. It returns nil if nobody wants that, or
 // no server runs the job now.
 func (w *Watcher) workOf(ctx context.Context, job *client.RestoreJob) *client.WorkStatus {
-	if w.Progress == nil {
+	if w.Progress == nil || job.State != client.RestoreJobRunning {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, progressWait)
