@@ -246,3 +246,11 @@ func TestChunkCarriesItsDefect(t *testing.T) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)
 	}
 }
+
+func TestDamagedPackedFrameIsAnError(t *testing.T) {
+	for _, m := range []Packed{{Length: 8, Data: []byte("no zstd")}, {Length: 8}} {
+		if got, err := m.Unpack(); err == nil {
+			t.Errorf("%+v gives %v", m, got)
+		}
+	}
+}
