@@ -47,6 +47,7 @@ var repairs = area{"blockrepl", []mutation{
 	{"give up a record with readable blocks", test("TestFailedWriteGivesUpNoReadableBlock"), edits{
 		{"at := widened(record.Extent{Hi: bad.Lo}, unit).Hi;", "at := bad.Lo;"},
 		{"r.Hi <= bad.Hi && r.Overlaps(x)", "r.Overlaps(x)"},
+		{"im.mayGiveUp(repair.Set(nil).With(records...))", "im.mayGiveUp(repair.Set(nil))"},
 	}},
 
 	// Resyncs and moves.

@@ -136,7 +136,11 @@ func TestSmallWriteIntoABadRecordCostsOnlyThatRecord(t *testing.T) {
 func TestFailedWriteGivesUpNoReadableBlock(t *testing.T) {
 	im, f, model, _ := onBadRecord(t, block)
 	f.unit, f.bad = 128<<10, blocks(2, 4) // most of the record is readable
-	if err := im.Apply([]Change{write(2*block, fill(block, 2))}); !errors.Is(err, ErrFailed) || !bytes.Equal(f.b, model) {
+	err := im.Apply([]Change{write(2*block, fill(block, 2))})
+	if !errors.Is(err, ErrFailed) || !bytes.Equal(f.b, model) {
 		t.Fatalf("got %v, want a failed image with its old bytes", err)
+	}
+	if !errors.Is(err, syscall.EIO) {
+		t.Errorf("got %v, want the write's own error, without a wait for blocks that cannot be given up", err)
 	}
 }
