@@ -376,6 +376,11 @@ func TestRepairedBlockLeavesArchiveAndStandby(t *testing.T) {
 				a.snapshot(disk, client.SnapshotRequest{Name: "s"})
 				a.put(disk, 1, 0)
 				time.Sleep(5 * time.Second) // every copy declares the break
+				for _, s := range a.Servers {
+					if st := s.Volume(disk).Archived(); st != nil && st.Has(1) {
+						w.t.Errorf("server %s vouches for the base from before the repair", s.ID())
+					}
+				}
 				a.faults(archivetest.Faults{})
 				a.awaitArchived(disk)
 				a.wantRestored(disk, "", a.content(disk, ""))

@@ -22,6 +22,9 @@ var breaks = area{"blockrepl", []mutation{
 	{"vouch for a base from before a break", test("TestRepairedBlockLeavesArchiveAndStandby/vote"), edits{
 		{" && a.usable.From.Seq >= a.v.LastBreak()", ""},
 	}},
+	{"repeat the sender's word from before a break", test("TestRepairedBlockLeavesArchiveAndStandby/vote"), edits{
+		{" && st.Number < uint64(a.v.LastBreak())", " && false"},
+	}},
 	{"inherit across a break", test("TestRepairedBlockLeavesArchiveAndStandby/resync"), edits{
 		{"max(a.v.LastBreak(), a.v.LastLoss())", "a.v.LastLoss()"},
 	}},
