@@ -44,7 +44,7 @@ var lastBytes = area{"blockrepl", []mutation{
 	{"call a snapshot lost while its replaced holder is off", test("TestSnapshotIsNotLostWhileItsReplacedHolderIsOff"), edits{
 		{"r.Err != nil && v.host.Links.Knows(r.From)", "false"},
 	}},
-	{"take a failed unlisted disk for a bad sector", test("TestOnlyCopyWaitsForItsUnlistedDisk"), edits{
+	{"take a failed unlisted disk for a bad sector", test("TestReadSucceedsIfTheDiskReturnsBeforeItsProbe"), edits{
 		{"return s.probeUnlisted(handle)", "return nil"},
 	}},
 	{"keep a slave whose unlisted disk hangs", test("TestSlaveDropsOutWhileItsUnlistedDiskHangs"), edits{
