@@ -190,13 +190,16 @@ func TestRestoreFailsWithoutAMajorityOfImages(t *testing.T) {
 
 func TestRestoreIntoAnExistingVolumeUploadsNoRecords(t *testing.T) {
 	afterLoss(t, func(o operator, reads *dataReads, content string) {
-		o.do("volume create there 64MiB", 0, "")
+		o.do("volume create there 64MiB --servers a,b,c", 0, "") // a restores, and as the master it leaves the uploads to b
 		// The plan must take no time: an image in memory has no holes, so the archive would begin with the empty volume.
 		there := o.Servers[0].Volume("there")
 		reads.while = func() bool { return there.Filling() != "" }
 		reads.reset(10 * time.Second)
 		o.do("backup restore there --source db", 0, "there holds")
 		o.do("backup wait there --timeout 5m", 0, "can be restored")
+		if there.Archived().Sends {
+			o.T.Fatal("the restoring server is the sender, so no other server had to notice the restore")
+		}
 		if n := o.recordBytes("there"); n >= pieceBytes {
 			o.T.Errorf("%d bytes were uploaded as records", n)
 		}
