@@ -91,7 +91,7 @@ var breaks = area{"blockrepl", []mutation{
 		{"if q.Forked && !o.Vouches {", "if false {"},
 	}},
 	{"activate one of two branches unasked", test("TestActivationOfAForkedSourceIsRefused"), edits{
-		{"if err == nil && !q.AcceptLoss {", "if false {"},
+		{"why != \"\" && err == nil && !q.AcceptLoss {", "false {"},
 	}},
 	{"inherit from a base with another checksum", test("TestBaseWithAnotherChecksumIsNoParent"), edits{
 		{"if at.Sum != 0 && spans(chain, at.Seq) {", "if false {"},
