@@ -52,7 +52,7 @@ func TestPruningKeepsTheChunksOfASnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, number := range []record.Seq{2, 3} {
-		base, err := a.CopyChunks(ctx, modeltest.Still{byte(number)}, archive.CopyOptions{})
+		base, err := a.CopyChunks(ctx, modeltest.Still(string([]byte{byte(number)})), archive.CopyOptions{})
 		if err == nil {
 			base.BaseName = archive.BaseName{At: record.Pos{Seq: number}, From: record.Pos{Seq: number}, Time: int64(number)}
 			err = a.PutBase(ctx, base)

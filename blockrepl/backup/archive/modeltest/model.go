@@ -259,13 +259,13 @@ func (w *World) ChangesSince(_ record.Epoch, after record.Seq) archive.Changes {
 func (w *World) StepBase() {
 	ctx := context.Background()
 	u := w.Up[0]
+	if u.Refresh(ctx) != nil {
+		return
+	}
+	if _, err := u.Send(ctx); err != nil {
+		return
+	}
 	if w.Copying == nil {
-		if u.Refresh(ctx) != nil {
-			return
-		}
-		if _, err := u.Send(ctx); err != nil {
-			return
-		}
 		if end, _ := u.End(); w.Version1 && end.Seq == w.Commit && end.Seq > 0 {
 			w.baseOfVersion1(end)
 			return
@@ -287,12 +287,6 @@ func (w *World) StepBase() {
 			return
 		}
 		w.Copying = c
-		return
-	}
-	if u.Refresh(ctx) != nil {
-		return
-	}
-	if _, err := u.Send(ctx); err != nil {
 		return
 	}
 	if _, _, err := w.Copying.Finish(ctx, retention.Keep{Age: time.Duration(w.Rand.IntN(20)+1) * time.Second, Count: w.Rand.IntN(3)}); !errors.Is(err, archive.ErrEarly) {
@@ -328,7 +322,7 @@ func (w *World) Check() (points int) {
 	}
 	for _, span := range s.Spans {
 		for _, n := range []record.Seq{span.First.Seq, span.Last.Seq, span.First.Seq + record.Seq(w.Rand.Uint64N(uint64(span.Last.Seq-span.First.Seq+1)))} {
-			p, err := restore.NewPlan(ctx, a, func(seq record.Seq, _ int64) bool { return seq <= n })
+			p, err := restore.NewPlan(ctx, a, Through(n))
 			if err != nil {
 				w.T.Fatalf("plan of number %d in %v: %v", n, span, err)
 			}

@@ -50,12 +50,7 @@ func NewPrunable(t *testing.T) *Prunable {
 // Describe stores a description with these snapshots.
 func (p *Prunable) Describe(snapshots ...archive.Snapshot) {
 	p.T.Helper()
-	_, err := p.Archive.Describe(p.T.Context(), func(*archive.Description) *archive.Description {
-		return &archive.Description{Cluster: "lab", Name: "vol0", Size: p.VolumeSize, Snapshots: snapshots}
-	})
-	if err != nil {
-		p.T.Fatal(err)
-	}
+	Describe(p.T, p.Archive, archive.Description{Cluster: "lab", Name: "vol0", Size: p.VolumeSize, Snapshots: snapshots})
 }
 
 // Prune keeps two and a half days, for which the third base is needed.

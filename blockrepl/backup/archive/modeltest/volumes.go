@@ -85,21 +85,9 @@ func Small(t *testing.T, a *archive.Archive) {
 	}
 }
 
-// Still is a 1 KiB Source that starts with these bytes.
-type Still []byte
-
-func (s Still) Size() int64 { return 1024 }
-
-func (s Still) Data(_ context.Context, x record.Extent) iter.Seq2[record.Extent, error] {
-	return AllData(x)
-}
-
-func (s Still) ReadRanges(_ context.Context, ranges []archive.Range) error {
-	for _, r := range ranges {
-		clear(r.Into)
-		copy(r.Into, s[r.Off:])
-	}
-	return nil
+// Still returns a 1 KiB volume that starts with these bytes.
+func Still(start string) *Frozen {
+	return &Frozen{Memory{Bytes: append([]byte(start), make([]byte, 1024-len(start))...)}}
 }
 
 // Numbered returns another id for each i.
@@ -258,12 +246,10 @@ func Backlog(w *World, mib int) *archive.Uploader {
 	return w.Up[0]
 }
 
-func testCache() *restore.ViewCache { return restore.NewViewCache(32<<20, 1<<30) }
-
 // OpenView opens a plan as a view.
 func OpenView(t *testing.T, p *restore.Plan) *restore.View {
 	t.Helper()
-	v, err := p.Open(t.Context(), testCache())
+	v, err := p.Open(t.Context(), restore.NewViewCache(32<<20, 1<<30))
 	if err != nil {
 		t.Fatal(err)
 	}
