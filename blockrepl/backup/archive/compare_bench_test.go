@@ -23,7 +23,7 @@ func cpuTime() time.Duration {
 func BenchmarkCompare(b *testing.B) {
 	for _, gib := range []int64{100, 1024} {
 		b.Run(fmt.Sprint(gib, "GiB"), func(b *testing.B) {
-			s := &storetest.TollStore{MeteredStore: storetest.MeteredStore{MemoryStore: storetest.NewMemoryStore()}}
+			s := &storetest.MeteredStore{MemoryStore: storetest.NewMemoryStore()}
 			a := &archive.Archive{Store: s, Key: make(archive.Key, archive.KeyBytes), Volume: modeltest.VolumeID}
 			layers, volume := archive.MadeUpLayers(b, a, gib)
 			began := cpuTime()
@@ -34,8 +34,8 @@ func BenchmarkCompare(b *testing.B) {
 				}
 			}
 			b.ReportMetric((cpuTime()-began).Seconds()/float64(b.N), "cpu-s/op")
-			b.ReportMetric(float64(s.Fetched)/float64(b.N<<20), "MiB/op")
-			b.ReportMetric(float64(s.Requests)/float64(b.N), "gets/op")
+			b.ReportMetric(float64(s.Downloaded.Load())/float64(b.N<<20), "MiB/op")
+			b.ReportMetric(float64(s.Requests.Load())/float64(b.N), "requests/op")
 		})
 	}
 }

@@ -146,21 +146,21 @@ func TestViewOfABusyDayDownloadsLittle(t *testing.T) {
 	}
 	s.manifest()
 
-	m := &storetest.Metered{Store: s.memory}
+	m := &storetest.MeteredStore{MemoryStore: s.memory}
 	then := time.Unix(0, moment.Time)
 	p, err := restore.PlanAt(t.Context(), (&archive.Archive{Store: m, Key: s.a.Key, Volume: modeltest.VolumeID}).Near(0, then), then, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	v, got := modeltest.OpenView(t, p), make([]byte, len(want))
-	opened := m.Bytes.Load()
+	opened := m.Downloaded.Load()
 	if err := v.ReadAt(t.Context(), got, 0); err != nil || v.At() != moment || !bytes.Equal(got, want) {
 		t.Fatalf("read of %v: %v, or other content", v.At(), err)
 	}
 	t.Logf("%d records, %d indexes; %.1f MiB to open and %.1f MiB to read, in %d requests; the map takes %.1f MiB", moment.Seq-p.Base.From.Seq, indexes,
-		float64(opened)/(1<<20), float64(m.Bytes.Load()-opened)/(1<<20), m.Requests.Load(), float64(v.HeldBytes)/(1<<20))
-	if m.Bytes.Load() > 50<<20 || v.HeldBytes > 64<<20 {
-		t.Errorf("%d bytes were downloaded, and %d are in memory; want at most 50 MiB and 64 MiB", m.Bytes.Load(), v.HeldBytes)
+		float64(opened)/(1<<20), float64(m.Downloaded.Load()-opened)/(1<<20), m.Requests.Load(), float64(v.HeldBytes)/(1<<20))
+	if m.Downloaded.Load() > 50<<20 || v.HeldBytes > 64<<20 {
+		t.Errorf("%d bytes were downloaded, and %d are in memory; want at most 50 MiB and 64 MiB", m.Downloaded.Load(), v.HeldBytes)
 	}
 	if indexes > segments/10 || m.Listed.Load() > segments+segments/10 {
 		t.Errorf("%d indexes were stored, and %d objects listed, for a day of %d parts", indexes, m.Listed.Load(), segments)

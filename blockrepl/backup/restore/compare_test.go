@@ -170,17 +170,17 @@ func TestStandbyIsNotComparedAlongAnotherHistory(t *testing.T) {
 }
 
 func TestComparisonReadsUnderOnePercent(t *testing.T) {
-	s := &storetest.TollStore{MeteredStore: storetest.MeteredStore{MemoryStore: storetest.NewMemoryStore()}}
+	s := &storetest.MeteredStore{MemoryStore: storetest.NewMemoryStore()}
 	w := modeltest.NewWorld(t, 1, nil, s)
 	w.Busy = 0
 	w.Put(0, 2*archive.ChunkBytes)
 	b := w.NextBase(retention.Keep{})
 	w.Scatter(500, 2*archive.ChunkBytes)
 	w.Send(0, false)
-	s.Fetched = 0
+	s.Downloaded.Store(0)
 	w.WantDiffering(b, w.Measure())
-	if s.Fetched > 2*archive.ChunkBytes/100 {
-		t.Errorf("read %d bytes", s.Fetched)
+	if read := s.Downloaded.Load(); read > 2*archive.ChunkBytes/100 {
+		t.Errorf("read %d bytes", read)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 
 // Bug: every log segment counted as ChunkBytes.
 func TestRestoreReadsNoMoreThanAnnounced(t *testing.T) {
-	store := &storetest.Metered{Store: storetest.NewMemoryStore()}
+	store := &storetest.MeteredStore{MemoryStore: storetest.NewMemoryStore()}
 	a := &archive.Archive{Store: store, Volume: modeltest.VolumeID}
 	modeltest.Small(t, a)
 	p, err := restore.PlanNewest(t.Context(), a)
@@ -38,9 +38,9 @@ func TestRestoreReadsNoMoreThanAnnounced(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.SetRead(nil)
-	store.Bytes.Store(0)
+	store.Downloaded.Store(0)
 	modeltest.Restored(t, p, nil)
-	if read := store.Bytes.Load(); read < 5*archive.ChunkBytes || read > p.ReadBytes() || p.ReadBytes() > 2*read {
+	if read := store.Downloaded.Load(); read < 5*archive.ChunkBytes || read > p.ReadBytes() || p.ReadBytes() > 2*read {
 		t.Errorf("read %d bytes, and announced %d", read, p.ReadBytes())
 	}
 }

@@ -3,6 +3,7 @@ package archivetest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
@@ -63,6 +64,8 @@ type Bucket struct {
 	lastID   int
 	losses   int // objects that were lost or damaged
 }
+
+var errAway = errors.New("the archive is away")
 
 // DelayMax bounds the time between a call and a delayed or repeated effect of its write.
 const DelayMax = 2 * time.Minute

@@ -28,9 +28,8 @@ func LoadFixture(t *testing.T, file string) *MemoryStore {
 
 // The kinds of objects that tests forge, as package archive documents them.
 const (
-	ChunkKind       = 4
-	PinKind         = 5
-	DescriptionKind = 7
+	ChunkKind = 4
+	PinKind   = 5
 )
 
 // Forged returns an object of an archive that is neither compressed nor encrypted.
@@ -43,6 +42,3 @@ func Forged(kind byte, content []byte) []byte {
 
 // ContentOf returns the content of an object that is neither compressed nor encrypted.
 func ContentOf(object []byte) []byte { return object[48 : len(object)-sha256.Size] }
-
-// listedBytes is the length of one entry in a listing of Amazon's, for a name as long as that of a part.
-const listedBytes = 400
