@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -28,7 +29,7 @@ func benchCluster(b *testing.B, servers int) *volume.Conn {
 	c := &servertest.Cluster{Dir: b.TempDir(), Servers: make([]*Server, servers)}
 	c.Volume = volume.Options{Name: "vol0", Size: 1 << 30}
 	for i := range servers {
-		c.Addrs = append(c.Addrs, ServerAddr{ID: record.MustServerID(string(rune('a' + i))), Addr: servertest.FreeAddr(b)})
+		c.Addrs = append(c.Addrs, ServerAddr{ID: record.MustServerID(string(rune('a' + i))), Addr: porttest.Reserve(b)})
 		c.Volume.Servers = append(c.Volume.Servers, c.Addrs[i].ID)
 	}
 	for i := range servers {

@@ -8,12 +8,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer/peertest"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -69,7 +67,6 @@ func NewMemCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 // takes no virtual time in a testing/synctest bubble.
 func NewDiskCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	c := NewMemCluster(t, n, change)
-	c.Dir = t.TempDir()
 	mem := new(peertest.Net)
 	c.memory = func(o *server.Options) {
 		o.Clock = virtualClock
@@ -89,18 +86,15 @@ func MemCluster(t *testing.T, n int, change func(*server.Options)) (*Cluster, []
 
 func clusterOn(t *testing.T, n int, change func(*server.Options), newDisk func() *vfs.MemFS) (*Cluster, []*vfs.MemFS) {
 	mem := new(peertest.Net)
-	c := &Cluster{T: t, Servers: make([]*server.Server, n), Volume: volume.Options{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
+	c := newCluster(t, n, change, func(name string) string { return name })
+	c.Volume.Size = 1 << 20
 	var disks []*vfs.MemFS
-	for _, id := range []string{"a", "b", "c", "d", "e"}[:n] {
-		c.Addrs = append(c.Addrs, server.ServerAddr{ID: mustID(id), Addr: id})
-		c.Volume.Servers = append(c.Volume.Servers, mustID(id))
+	for range n {
 		disks = append(disks, newDisk())
 	}
-	dir := t.TempDir() // empty, except for real files that a test's options open
 	c.memory = func(o *server.Options) {
-		o.DataDir = dir
+		o.DataDir = c.Dir // empty, except for real files that a test's options open
 		inMemory(o, disks[o.ID[0]-'a'], mem, 1)
 	}
-	c.Change = change
 	return c, disks
 }

@@ -13,14 +13,13 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
-	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/porttest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -59,16 +58,20 @@ const (
 func NewCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	t.Helper()
 	t.Cleanup(func() { noneLeft(t) })
+	c := newCluster(t, n, change, func(string) string { return porttest.Reserve(t) })
+	t.Cleanup(c.KillAll)
+	return c
+}
+
+// newCluster returns a cluster of the servers a, b and so on, each at the address that addrOf returns for its name.
+func newCluster(t *testing.T, n int, change func(*server.Options), addrOf func(name string) string) *Cluster {
 	c := &Cluster{T: t, Dir: t.TempDir(), Servers: make([]*server.Server, n), Change: change}
+	c.Volume = volume.Options{Name: "vol0", Size: VolumeSize, OnDegraded: roster.Suspend}
 	for i := range n {
 		id := record.MustServerID(string(rune('a' + i)))
-		c.Addrs = append(c.Addrs, server.ServerAddr{ID: id, Addr: FreeAddr(t)})
+		c.Addrs = append(c.Addrs, server.ServerAddr{ID: id, Addr: addrOf(id.String())})
+		c.Volume.Servers = append(c.Volume.Servers, id)
 	}
-	c.Volume = volume.Options{Name: "vol0", Size: VolumeSize, OnDegraded: roster.Suspend}
-	for _, a := range c.Addrs {
-		c.Volume.Servers = append(c.Volume.Servers, a.ID)
-	}
-	t.Cleanup(c.KillAll)
 	return c
 }
 
@@ -89,25 +92,6 @@ func noneLeft(t *testing.T) {
 
 // Patient raises the peer timeout, so that a stalled machine does not make a server look silent.
 func Patient(o *server.Options) { o.PeerTimeout = 12 * time.Second }
-
-// FreeAddr returns an unused loopback address. A restarted server must find it still unused, so each process
-// has a host address of its own, and the ports are below those of outgoing connections.
-func FreeAddr(t testing.TB) string {
-	t.Helper()
-	const first, ports = 11000, 1000
-	pid := os.Getpid()
-	for range ports {
-		addr := fmt.Sprintf("127.%d.%d.%d:%d", 1+pid>>16, pid>>8&255, pid&255, first+portNext.Add(1)%ports)
-		if ln, err := net.Listen("tcp", addr); err == nil {
-			ln.Close()
-			return addr
-		}
-	}
-	t.Fatal("no free port")
-	return ""
-}
-
-var portNext atomic.Int64
 
 // Options returns the options of server i.
 func (c *Cluster) Options(i int) server.Options {
@@ -364,5 +348,3 @@ func (c *Cluster) EqualImages(which ...int) {
 		}
 	}
 }
-
-func mustID(s string) record.ServerID { return record.MustServerID(s) }

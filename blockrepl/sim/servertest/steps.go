@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // AwaitArchive waits until server i reports that the archive has a base (full backup) and all committed records.
@@ -48,7 +49,7 @@ func (c *Cluster) Promote(i int, p replica.Promote) (client.PromoteReport, error
 // Forget makes server i exclude the named server, so that writes no longer wait for it. If that server is stopped,
 // Forget first waits until server i has noticed. Otherwise the server would count as slow, and stay excluded for long.
 func (c *Cluster) Forget(i int, name string, force bool) error {
-	if gone := slices.IndexFunc(c.Addrs, func(a server.ServerAddr) bool { return a.ID == mustID(name) }); gone >= 0 && c.Servers[gone] == nil {
+	if gone := slices.IndexFunc(c.Addrs, func(a server.ServerAddr) bool { return a.ID == record.MustServerID(name) }); gone >= 0 && c.Servers[gone] == nil {
 		c.Await(i, "know that "+name+" is down", func(s client.VolumeStatus) bool {
 			return !slices.ContainsFunc(s.Peers, func(p client.PeerStatus) bool { return p.Server == name && p.State != "down" })
 		})
@@ -56,7 +57,7 @@ func (c *Cluster) Forget(i int, name string, force bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	_, err := c.Vol(i).Command(ctx, func(id uint64) replica.Event {
-		return replica.Forget{ID: id, Server: mustID(name), Force: force}
+		return replica.Forget{ID: id, Server: record.MustServerID(name), Force: force}
 	})
 	return err
 }
