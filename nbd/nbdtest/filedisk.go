@@ -6,22 +6,21 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// FileDisk serves a plain file, like nbdkit's file plugin and qemu-nbd, to measure this server's own cost.
+// FileDisk serves a plain file, like nbdkit's file plugin and qemu-nbd.
 // Reads that the page cache holds are served without waiting. Many connections may share one.
 type FileDisk struct {
 	f    *os.File
 	size int64
-	pool sync.Pool // of *[]byte, payloads up to poolBytes
 }
 
-const poolBytes = 1 << 20
+// zeroBytesMax bounds one write of zeroes, on a file system that cannot zero a range.
+const zeroBytesMax = 1 << 20
 
 // OpenFile opens an existing file as a disk of its size.
 func OpenFile(path string) (*FileDisk, error) {
@@ -34,9 +33,7 @@ func OpenFile(path string) (*FileDisk, error) {
 		_ = f.Close()
 		return nil, fmt.Errorf("size of %s: %w", path, err)
 	}
-	d := &FileDisk{f: f, size: size}
-	d.pool.New = func() any { b := make([]byte, poolBytes); return &b }
-	return d, nil
+	return &FileDisk{f: f, size: size}, nil
 }
 
 // Info describes the file.
@@ -57,32 +54,20 @@ func (d *FileDisk) ReadAt(_ context.Context, p []byte, off int64) error {
 
 // ReadNow implements nbd.NowReader by preadv2 with RWF_NOWAIT: the kernel refuses data that is not in the page cache.
 func (d *FileDisk) ReadNow(p []byte, off int64) (bool, error) {
-	n, err := preadNow(d.f, p, off)
+	n, err := unix.Preadv2(int(d.f.Fd()), [][]byte{p}, off, unix.RWF_NOWAIT)
 	return err == nil && n == len(p), nil // after any error the server calls ReadAt, which reports a real one
 }
 
 // Alloc implements nbd.Disk.
-func (d *FileDisk) Alloc(n int) []byte {
-	if n > poolBytes {
-		return make([]byte, n)
-	}
-	return (*d.pool.Get().(*[]byte))[:n]
-}
+func (d *FileDisk) Alloc(n int) []byte { return make([]byte, n) }
 
 // Free implements nbd.Disk.
-func (d *FileDisk) Free(p []byte) {
-	if cap(p) == poolBytes {
-		p = p[:poolBytes]
-		d.pool.Put(&p)
-	}
-}
+func (d *FileDisk) Free([]byte) {}
 
 // Submit implements nbd.Disk. Writes go into the page cache at once; requests that wait for the disk run in a goroutine.
 func (d *FileDisk) Submit(_ context.Context, w *nbd.Write) {
 	if w.Op == nbd.OpWrite && !w.FUA {
-		_, err := d.f.WriteAt(w.Data, w.Off)
-		d.Free(w.Data)
-		w.Done(err)
+		w.Done(d.change(w))
 		return
 	}
 	go func() { w.Done(d.change(w)) }() // the server waits for Done before it calls Close
@@ -93,7 +78,6 @@ func (d *FileDisk) change(w *nbd.Write) error {
 	switch w.Op {
 	case nbd.OpWrite:
 		_, err = d.f.WriteAt(w.Data, w.Off)
-		d.Free(w.Data)
 	case nbd.OpTrim:
 		err = unix.Fallocate(int(d.f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, w.Off, w.Len)
 	case nbd.OpZero:
@@ -117,7 +101,7 @@ func (d *FileDisk) zero(w *nbd.Write) error {
 	if !errors.Is(err, unix.EOPNOTSUPP) || w.FastZero {
 		return err
 	}
-	zeroes := make([]byte, min(w.Len, poolBytes))
+	zeroes := make([]byte, min(w.Len, zeroBytesMax))
 	for off := w.Off; off < w.Off+w.Len; off += int64(len(zeroes)) {
 		if _, err := d.f.WriteAt(zeroes[:min(w.Off+w.Len-off, int64(len(zeroes)))], off); err != nil {
 			return err
