@@ -89,22 +89,11 @@ func openAt(t *testing.T, data, uuid string, prefix byte, name string) (db *pebb
 	if err := id.UnmarshalText([]byte(uuid)); err != nil {
 		t.Fatal(err)
 	}
-	db, err := pebble.Open(datadir.JournalDir(data), &pebble.Options{FormatMajorVersion: pebble.FormatNewest, Logger: quiet{}})
+	db, err := pebble.Open(datadir.JournalDir(data), &pebble.Options{FormatMajorVersion: pebble.FormatNewest})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return db, slices.Concat([]byte{prefix}, id[:], []byte(name))
-}
-
-// quiet is a pebble.Logger that discards messages.
-type quiet struct{}
-
-func (quiet) Infof(string, ...any) {}
-
-func (quiet) Errorf(string, ...any) {}
-
-func (quiet) Fatalf(f string, args ...any) {
-	panic(f)
 }
 
 // ReadFile returns a file's content or fails the test.

@@ -20,7 +20,7 @@ const Timeout = 60 * time.Second
 // Child is the program as a process of its own.
 type Child struct {
 	*exec.Cmd
-	out, Log bytes.Buffer
+	Log bytes.Buffer
 }
 
 // Start starts a process with env in place of any inherited BLOCKREPL_ variables, and kills it when the test
@@ -31,7 +31,6 @@ func Start(t *testing.T, env []string, words ...string) *Child {
 	c := &Child{Cmd: exec.CommandContext(ctx, words[0], words[1:]...)}
 	inherited := slices.DeleteFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "BLOCKREPL_") })
 	c.Env = append(inherited, env...)
-	c.Stdout = &c.out
 	c.Stderr = &c.Log
 	if err := c.Start(); err != nil {
 		t.Fatal(err)

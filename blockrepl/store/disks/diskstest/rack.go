@@ -146,26 +146,23 @@ func reachOf(path string) reach {
 
 // Hang blocks every call but the I/O of open images, journals, checksums and records of changes, as if a cache took
 // that.
-func (d *Drive) Hang() {
-	d.set(func() {
-		if d.hung == nil {
-			d.hung = make(chan struct{})
-		}
-	})
-}
+func (d *Drive) Hang() { d.hang(plainCalls) }
 
 // HangJournal is like Hang, but also blocks the fsyncs of a journal's write-ahead log, so that no write completes.
-func (d *Drive) HangJournal() {
-	d.Hang()
-	d.set(func() { d.hungUpTo = max(d.hungUpTo, logSyncs) })
-}
+func (d *Drive) HangJournal() { d.hang(logSyncs) }
 
 // HangImages blocks every call, also the I/O of open images and journals. That I/O holds locks, and the clock of a
 // synctest bubble stops while another goroutine waits for such a lock. So it suits only tests that do not use an image
 // concurrently.
-func (d *Drive) HangImages() {
-	d.Hang()
-	d.set(func() { d.hungUpTo = dataCalls })
+func (d *Drive) HangImages() { d.hang(dataCalls) }
+
+func (d *Drive) hang(upTo reach) {
+	d.set(func() {
+		if d.hung == nil {
+			d.hung = make(chan struct{})
+		}
+		d.hungUpTo = max(d.hungUpTo, upTo)
+	})
 }
 
 // Fill takes up space on the drive, so that only free bytes remain.
