@@ -142,14 +142,20 @@ func (c cluster) settle() {
 
 func (s *server) uri() string { return "nbd://" + s.nbd + "/vol0" }
 
+// profile returns what the server answers below /debug/pprof.
+func (s *server) profile(query string) []byte {
+	body := must(s.api.Get(s.b.requestContext(), "/debug/pprof/"+query))
+	defer body.Close()
+	return must(io.ReadAll(body))
+}
+
 // startProfiles takes a CPU profile of each server for the length of a load, if -profile is set. Profiling costs a
 // few percent, so the figures of such a run are not comparable.
 func (b *bench) startProfiles(name string, c cluster) (wait func()) {
 	save := func(s *server) {
-		body := must(s.api.Get(b.requestContext(), fmt.Sprint("/debug/pprof/profile?seconds=", min(max(1, int(*seconds)), 60))))
-		defer body.Close()
+		profile := s.profile(fmt.Sprint("profile?seconds=", min(max(1, int(*seconds)), 60)))
 		check(os.MkdirAll(*profileDir, 0o755))
-		check(os.WriteFile(fmt.Sprintf("%s/%s-%s.pprof", *profileDir, name, s.id), must(io.ReadAll(body)), 0o644))
+		check(os.WriteFile(fmt.Sprintf("%s/%s-%s.pprof", *profileDir, name, s.id), profile, 0o644))
 	}
 	var all sync.WaitGroup
 	for _, s := range c {

@@ -22,7 +22,7 @@ const (
 // servers of p. That includes the work that the servers do after the last reply.
 func (b *bench) withCost(p *peer, load func() figures) figures {
 	disk := b.diskBytes()
-	sent := b.peerBytes(p)
+	sent := b.exchanged(p, socketBytes)
 	cpu := cpuSeconds(p.procs...)
 	f := load()
 	p.cluster.settle()
@@ -36,7 +36,7 @@ func (b *bench) withCost(p *peer, load func() figures) figures {
 	}
 	f[diskPerByte] = (b.diskBytes() - disk) / f[clientBytes]
 	if len(p.links) > 1 {
-		sent = max(0, b.peerBytes(p)-sent) // the difference can be negative, because a new socket counts from 0
+		sent = max(0, b.exchanged(p, socketBytes)-sent) // the difference can be negative, because a new socket counts from 0
 		f[slavePerByte] = sent / float64(len(p.procs)-1) / f[clientBytes]
 	}
 	return f
@@ -55,11 +55,11 @@ func mib(bytes uint64) float64 { return float64(bytes) / (1 << 20) }
 
 var socketBytes = regexp.MustCompile(`bytes_(?:sent|received):(\d+)`)
 
-// peerBytes returns the bytes that the servers of p have exchanged, in both directions. It reads only the accepting
-// sockets, so that each byte counts once.
-func (b *bench) peerBytes(p *peer) (sum float64) {
+// exchanged sums a counter, socketBytes or socketPackets, over both directions of the connections between the servers
+// of p. It reads only the accepting sockets, so that nothing counts twice.
+func (b *bench) exchanged(p *peer, counter *regexp.Regexp) (sum float64) {
 	for _, addr := range p.links {
-		for _, m := range socketBytes.FindAllStringSubmatch(b.exec("ss", "-tinH", "src", addr), -1) {
+		for _, m := range counter.FindAllStringSubmatch(b.exec("ss", "-tinH", "src", addr), -1) {
 			sum += must(strconv.ParseFloat(m[1], 64))
 		}
 	}

@@ -72,18 +72,14 @@ func evict(dir string, size int64) {
 	}
 }
 
-func (r *result) diskTables() string {
+func (r *result) diskTables() string { return r.besideBareDisk(diskLoads) + r.neighbourTable() }
+
+// besideBareDisk returns the table that compares a volume with the bare disk.
+func (r *result) besideBareDisk(loads []load) string {
 	var rows [][]string
-	for _, l := range diskLoads {
-		rows = append(rows, r.besideBareDisk(l))
+	for _, l := range loads {
+		rows = append(rows, []string{l.name, r.figure(l.name, bareDisk, iops), r.figure(l.name, onVolume, iops),
+			r.ratio(l.name, onVolume, bareDisk, iops), pair(r.figure(l.name, onVolume, p50), r.figure(l.name, onVolume, p99))})
 	}
-	return table(besideBareDiskHeader, rows) + r.neighbourTable()
-}
-
-var besideBareDiskHeader = []string{"requests a second", bareDisk, onVolume, "ratio", "the volume's µs: median; p99"}
-
-// besideBareDisk returns a load's row in a table that compares a volume with the bare disk.
-func (r *result) besideBareDisk(l load) []string {
-	return []string{l.name, r.figure(l.name, bareDisk, iops), r.figure(l.name, onVolume, iops), r.ratio(l.name, onVolume, bareDisk, iops),
-		pair(r.figure(l.name, onVolume, p50), r.figure(l.name, onVolume, p99))}
+	return table([]string{"requests a second", bareDisk, onVolume, "ratio", "the volume's µs: median; p99"}, rows)
 }

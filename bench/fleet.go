@@ -103,11 +103,10 @@ func (f *fleet) create() {
 func (f *fleet) measureIdle() {
 	const calm, idle = 6 * time.Second, 8 * time.Second // wait for calm first, because checkpoints follow a start
 	time.Sleep(calm)
-	var procs []*process
+	procs := f.servers.asPeer().procs
 	var memory []float64
-	for _, s := range f.servers {
-		// Anonymous memory only, because all servers share the program's file.
-		procs, memory = append(procs, s.proc), append(memory, mib(s.proc.memory().RssAnon))
+	for _, p := range procs {
+		memory = append(memory, mib(p.memory().RssAnon)) // anonymous memory only, because all servers share the program's file
 	}
 	before := cpuSeconds(procs...)
 	time.Sleep(idle)

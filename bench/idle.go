@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -50,30 +49,18 @@ func (b *bench) idle() {
 // idleCost waits for the volumes to quiesce, and then returns the CPU seconds and the packets that the servers use in a
 // fixed period.
 func (s *site) idleCost() (cpu, packets float64) {
-	var procs []*process
-	for _, server := range s.servers {
-		procs = append(procs, server.proc)
-	}
+	procs := s.servers.asPeer().procs
+	all := s.all().asPeer()
 	rest := time.Duration(20 * *seconds * float64(time.Second))
 	time.Sleep(rest)
 	cpu = cpuSeconds(procs...)
-	packets = s.packets()
+	packets = s.exchanged(all, socketPackets)
 	time.Sleep(rest)
-	return max(cpuSeconds(procs...)-cpu, 0.01), max(s.packets()-packets, 1) // never 0, because the caller divides by these
+	// Neither result may be 0, because the caller divides by them.
+	return max(cpuSeconds(procs...)-cpu, 0.01), max(s.exchanged(all, socketPackets)-packets, 1)
 }
 
 var socketPackets = regexp.MustCompile(`\bsegs_(?:out|in):(\d+)`)
-
-// packets returns the TCP segments that the servers have exchanged. It reads only the accepting sockets, so that each
-// segment counts once.
-func (s *site) packets() (sum float64) {
-	for _, server := range s.all() {
-		for _, m := range socketPackets.FindAllStringSubmatch(s.exec("ss", "-tinH", "src", server.peer), -1) {
-			sum += must(strconv.ParseFloat(m[1], 64))
-		}
-	}
-	return sum
-}
 
 // falseAlarmMax is the default peer_timeout. The benchmark keeps the master stopped for that long. If the master
 // returned sooner, the other servers would count a false alarm, and wait longer for it in the next round.

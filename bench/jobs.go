@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 )
 
@@ -45,47 +44,40 @@ func (j job) durableOn(peer string) string {
 
 // runJobs starts the storage systems under comparison (the peers), and runs every benchmark load on each of them.
 func (b *bench) runJobs() {
-	chosen := slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return !onlyJobs.MatchString(j.name) })
-	var peers []*peer
+	var loads []load
+	for _, j := range jobs {
+		if onlyJobs.MatchString(j.name) && j.name != treeJob {
+			loads = append(loads, load{j.name, j.options})
+		}
+	}
+	withTree := onlyJobs.MatchString(treeJob)
+	var ways []way
 	for _, k := range kinds {
-		if len(chosen) > 0 && onlyPeers.MatchString(k.name) && (k.name != "ceph" || *withCeph) {
+		if (len(loads) > 0 || withTree) && onlyPeers.MatchString(k.name) && (k.name != "ceph" || *withCeph) {
 			p := &peer{name: k.name, dir: subdir(b.dir)}
 			defer p.remove()
 			b.attempt("start "+k.name, func() {
 				k.start(b, p)
-				peers = append(peers, p)
+				ways = append(ways, way{p.name, func(l load) figures { return b.load(l, p) }})
 			})
 		}
 	}
-	for _, tree := range []bool{false, true} { // the tree job comes last, because it overwrites the preloaded data
-		for round := range *rounds {
-			for _, j := range chosen {
-				if tree == (j.name == treeJob) {
-					b.runRound(round, j, peers)
-				}
-			}
-		}
+	b.compare(loads, ways)
+	if withTree { // last, because it overwrites the preloaded data
+		b.compare([]load{{name: treeJob}}, ways)
 	}
 }
 
-// runRound runs the load j once on each storage system under comparison. A different system goes first in each round.
-func (b *bench) runRound(round int, j job, peers []*peer) {
-	for i := range peers {
-		if p := peers[(i+round)%len(peers)]; j.name != treeJob || p.name != "ceph" {
-			b.attempt(j.name+" on "+p.name, func() {
-				b.add(j.name, p.name, b.load(j, p))
-			})
-		}
-	}
-}
-
-func (b *bench) load(j job, p *peer) figures {
-	if j.name == treeJob {
+func (b *bench) load(l load, p *peer) figures {
+	switch {
+	case l.name == treeJob && p.name == "ceph": // Ceph has neither an NBD export nor a file to mount
+		return nil
+	case l.name == treeJob:
 		return b.tree(p)
 	}
 	return b.withCost(p, func() figures {
-		defer b.startProfiles(j.name+"-"+p.name, p.cluster)()
-		return b.fio(p.engine, j.options)
+		defer b.startProfiles(l.name+"-"+p.name, p.cluster)()
+		return b.fio(p.engine, l.options)
 	})
 }
 
@@ -99,9 +91,9 @@ func (b *bench) tree(p *peer) figures {
 	var later undo
 	defer later.run()
 	if p.uri != "" {
-		file = b.fuse(p.uri, &later)
+		file = b.fuse(&later, p.uri)
 	}
-	loop := b.attachLoop(file, &later)
+	loop := b.attachLoop(&later, file)
 	defer cleanup("umount", mnt) // deferred, so that the measured cost excludes the unmount
 	return b.withCost(p, func() figures {
 		device := stat(loop).Rdev
@@ -119,10 +111,11 @@ func (b *bench) tree(p *peer) figures {
 	})
 }
 
-// fuse mounts the NBD export at uri with nbdfuse, and returns the path of the file that represents it.
-func (b *bench) fuse(uri string, later *undo) string {
+// fuse mounts an NBD export, and returns the path of the file that represents it. source is a URI, or the arguments with
+// which nbdfuse starts a server.
+func (b *bench) fuse(later *undo, source ...string) string {
 	file := subdir(b.tmp) + "/nbd"
-	fuse := b.spawn("nbdfuse", "nbdfuse", file, uri)
+	fuse := b.spawn("nbdfuse", append([]string{"nbdfuse", file}, source...)...)
 	later.add(fuse.kill)
 	b.retry(fuse, func() { must(os.Stat(file)) })
 	// Unmount lazily, because the loop device releases the file late.
@@ -131,8 +124,8 @@ func (b *bench) fuse(uri string, later *undo) string {
 }
 
 // attachLoop returns a loop device over a file.
-func (b *bench) attachLoop(file string, later *undo) string {
-	loop := b.exec("losetup", "--find", "--show", file)
+func (b *bench) attachLoop(later *undo, file string, options ...string) string {
+	loop := b.exec(append([]string{"losetup", "--find", "--show", file}, options...)...)
 	later.add(func() { cleanup("losetup", "-d", loop) })
 	return loop
 }

@@ -19,6 +19,16 @@ type peer struct {
 	cluster   cluster  // the blockrepl servers; empty for any other storage system
 }
 
+// asPeer returns the running servers of c in the form whose costs can be measured.
+func (c cluster) asPeer() *peer {
+	p := &peer{cluster: c}
+	for _, s := range c {
+		p.procs = append(p.procs, s.proc)
+		p.links = append(p.links, s.peer)
+	}
+	return p
+}
+
 // kinds lists the storage systems under comparison, in the order of the report's tables. Each is preloaded with the
 // same data, so that no read finds a hole.
 var kinds = []struct {
@@ -107,9 +117,8 @@ func startBlockrepl(servers int) func(*bench, *peer) {
 		}
 		p.cluster.useTLS()
 		p.cluster.up(volume{})
-		for _, s := range p.cluster {
-			p.procs, p.links = append(p.procs, s.proc), append(p.links, s.peer)
-		}
+		running := p.cluster.asPeer()
+		p.procs, p.links = running.procs, running.links
 		b.preload(p, p.cluster[0].uri())
 	}
 }

@@ -51,7 +51,7 @@ func (b *bench) databaseDir(uri string, later *undo) string {
 	check(os.Chmod(b.dir, 0o755)) // for the user postgres
 	dir := subdir(b.dir)
 	if uri != "" {
-		loop := b.attachLoop(b.fuse(uri, later), later)
+		loop := b.attachLoop(later, b.fuse(later, uri))
 		b.exec("mkfs.ext4", "-q", "-F", "-E", "nodiscard,lazy_itable_init=0", loop)
 		b.exec("mount", "-o", "noatime", loop, dir)
 		later.add(func() { cleanup("umount", dir) })

@@ -66,13 +66,8 @@ func (s *productionSite) afterSnapshot(l load) figures {
 	master := s.servers[0]
 	s.snapshots++
 	s.command("snapshot", "create", fmt.Sprint("vol0@hour", s.snapshots))
-	cost := &peer{cluster: s.servers}
-	for _, server := range s.servers {
-		cost.procs = append(cost.procs, server.proc)
-		cost.links = append(cost.links, server.peer)
-	}
 	archived := treeBytes(s.archive)
-	f := s.withCost(cost, func() figures {
+	f := s.withCost(s.servers.asPeer(), func() figures {
 		defer s.awaitBackup()
 		defer s.startProfiles(strings.ReplaceAll(s.part+" "+l.name, " ", "-"), s.servers)()
 		return s.fio(master.engine("vol0"), l.plain()+lasting(2))
@@ -96,13 +91,7 @@ func treeBytes(dir string) (sum float64) {
 	return sum
 }
 
-func (r *result) productionTables() string {
-	var rows [][]string
-	for _, l := range productionLoads {
-		rows = append(rows, r.besideBareDisk(l))
-	}
-	return table(besideBareDiskHeader, rows)
-}
+func (r *result) productionTables() string { return r.besideBareDisk(productionLoads) }
 
 // costTable shows what the loads of the part production cost the three servers.
 func (r *result) costTable() string {

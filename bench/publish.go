@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"os"
@@ -58,10 +59,7 @@ func (r *result) fillIn(page string) string {
 		if m[2] == "headline" { // the headline stands inside a sentence, so it gets no blank lines
 			return m[1] + r.headline() + m[3]
 		}
-		text := r.block(m[2])
-		if text == "" {
-			text = "Not measured yet: `make bench` fills this in.\n\n"
-		}
+		text := cmp.Or(r.block(m[2]), "Not measured yet: `make bench` fills this in.\n\n")
 		return m[1] + "\n\n" + text + m[3]
 	})
 }
@@ -86,11 +84,7 @@ func (r *result) block(name string) string {
 
 // headline returns the rate of small writes in the measurement that is closest to real use.
 func (r *result) headline() string {
-	rate := r.of("production").figure(writeDeep.name, onVolume, iops)
-	if rate == "" {
-		return "thousands of"
-	}
-	return rate
+	return cmp.Or(r.of("production").figure(writeDeep.name, onVolume, iops), "thousands of")
 }
 
 // machineText returns the sentences that say on which machine, and in which run, each part was measured.

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"maps"
 	"math"
 	"path"
@@ -85,11 +84,7 @@ func (b *bench) profileLocks(s *server, n int) {
 	texts := make([]string, len(lockProfiles))
 	for i, p := range lockProfiles {
 		profiles.Go(func() error {
-			return catch(func() {
-				body := must(s.api.Get(b.requestContext(), fmt.Sprintf("/debug/pprof/%s?debug=1&seconds=%g", p[0], length)))
-				defer body.Close()
-				texts[i] = string(must(io.ReadAll(body)))
-			})
+			return catch(func() { texts[i] = string(s.profile(fmt.Sprintf("%s?debug=1&seconds=%g", p[0], length))) })
 		})
 	}
 	defer profiles.Wait()

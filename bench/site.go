@@ -6,8 +6,6 @@ import (
 	"os"
 	"strings"
 	"time"
-
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // The standard loads, each with its name and its options for fio.
@@ -41,12 +39,11 @@ type site struct {
 // newSite returns a cluster under b.dir with one server for each copy, and a proxy if door is set. It does not start
 // the servers.
 func (b *bench) newSite(copies int, door bool) *site {
-	s := &site{bench: b, servers: b.newCluster(copies + 1)}
-	s.door = s.servers[copies]
-	s.servers = s.servers[:copies]
-	s.door.keys = "door = true"
-	if !door {
-		s.door = nil
+	servers := b.newCluster(copies + 1)
+	s := &site{bench: b, servers: servers[:copies]}
+	if door {
+		s.door = servers[copies]
+		s.door.keys = "door = true"
 	}
 	for _, server := range s.all() {
 		server.nbd = "unix:" + subdir(b.tmp) + "/nbd"
@@ -103,12 +100,10 @@ func (s *site) create(name string, size int64) {
 // wantMaster aborts unless the named volume is healthy and has the given master, because after a failover the figures
 // would describe another setup than their label says.
 func (s *site) wantMaster(name string, master *server) {
-	for _, v := range must(master.api.Status(s.requestContext())).Volumes {
-		if v.Name == name && v.Master == master.id && v.State == client.StateHealthy {
-			return
-		}
+	status := must(master.api.Status(s.requestContext()))
+	if v := status.Volume(name); v == nil || v.Master != master.id || !healthy(*v) {
+		failf("%s is not healthy with the master %s", name, master.id)
 	}
-	failf("%s is not healthy with the master %s", name, master.id)
 }
 
 // engine returns the options with which fio connects to a volume at this server. All clients use one client id, so that
