@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
 // gate runs each step, unless the step has already passed with the same inputs. So an interrupted gate resumes, and a
@@ -90,8 +92,5 @@ func writeJSON(name string, value any) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(name+".new", text, 0o644); err != nil {
-		return err
-	}
-	return os.Rename(name+".new", name)
+	return atomicfile.Write(atomicfile.Host{}, name, text)
 }

@@ -44,9 +44,7 @@ func run(ctx context.Context, args []string) (ok bool, err error) {
 	mode := args[0]
 	flags := flag.NewFlagSet(mode, flag.ExitOnError)
 	length := flags.Duration("for", 0, "how long the search runs; 0: until each step has run once")
-	if err := flags.Parse(args[1:]); err != nil {
-		return false, err
-	}
+	_ = flags.Parse(args[1:]) // exits after an error
 	steps, err := stepsOf(mode)
 	if err != nil {
 		return false, err
