@@ -38,8 +38,10 @@ const (
 	nodeIDs     = "csi.volume.kubernetes.io/nodeid"
 )
 
-// removingTaints are those that autoscalers set in place of a cordon.
-var removingTaints = []string{"ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"}
+// announcesRemoval reports whether t is one of the taints that autoscalers set in place of a cordon.
+func announcesRemoval(t kubeapi.Taint) bool {
+	return t.Key == "ToBeDeletedByClusterAutoscaler" || t.Key == "karpenter.sh/disrupted"
+}
 
 // guards creates and deletes the guards. They have a namespace of their own, where the driver's right to create pods is
 // harmless.
@@ -54,17 +56,10 @@ type guards struct {
 
 type object = map[string]any
 
-// guardMetadata is the part of an object's metadata that the guards read.
-type guardMetadata struct {
-	Name, UID                            string
-	Labels, Annotations                  map[string]string
-	CreationTimestamp, DeletionTimestamp time.Time
-}
-
 // guardPod and guardBudget are the parts of a pod and of a PodDisruptionBudget that the driver reads.
 type (
 	guardPod struct {
-		Metadata guardMetadata
+		Metadata kubeapi.Metadata
 		Spec     struct{ NodeName string }
 		Status   struct {
 			Phase      string
@@ -72,7 +67,7 @@ type (
 		}
 	}
 	podCondition struct{ Type, Status string }
-	guardBudget  struct{ Metadata guardMetadata }
+	guardBudget  struct{ Metadata kubeapi.Metadata }
 )
 
 // guardDecision is a plan, with the objects that were read for it.
@@ -204,16 +199,8 @@ func guardsOf(budgets []guardBudget, pods []guardPod) map[string]guard {
 // from the annotation of a guard's pod. If several Nodes name one server, as after a machine was renamed, the newest
 // Node counts.
 func (g *guards) hosts(ctx context.Context, pods []guardPod) (hosts []host, err error) {
-	type taint struct{ Key string }
-	type node struct {
-		Metadata guardMetadata
-		Spec     struct {
-			Unschedulable bool
-			Taints        []taint
-		}
-	}
-	nodes, err := kubeapi.List[node](ctx, g.api, "/api/v1/nodes")
-	slices.SortStableFunc(nodes, func(a, b node) int { return b.Metadata.CreationTimestamp.Compare(a.Metadata.CreationTimestamp) })
+	nodes, err := kubeapi.List[kubeapi.Node](ctx, g.api, "/api/v1/nodes")
+	slices.SortStableFunc(nodes, func(a, b kubeapi.Node) int { return b.Metadata.CreationTimestamp.Compare(a.Metadata.CreationTimestamp) })
 	serverOn := map[string]string{}
 	for _, p := range pods {
 		serverOn[p.Spec.NodeName] = cmp.Or(p.Metadata.Annotations[guardServer], serverOn[p.Spec.NodeName])
@@ -221,7 +208,7 @@ func (g *guards) hosts(ctx context.Context, pods []guardPod) (hosts []host, err 
 	listed := map[string]bool{}
 	for _, n := range nodes {
 		h := host{node: n.Metadata.Name, cordoned: n.Spec.Unschedulable}
-		h.removing = !n.Metadata.DeletionTimestamp.IsZero() || slices.ContainsFunc(n.Spec.Taints, func(t taint) bool { return slices.Contains(removingTaints, t.Key) })
+		h.removing = !n.Metadata.DeletionTimestamp.IsZero() || slices.ContainsFunc(n.Spec.Taints, announcesRemoval)
 		var ids map[string]string
 		_ = json.Unmarshal([]byte(n.Metadata.Annotations[nodeIDs]), &ids) // the annotation is absent until a driver has registered
 		registered, _, _ := strings.Cut(ids[driverName], "/")
@@ -246,16 +233,15 @@ func (g *guards) carryOut(ctx context.Context, d guardDecision, warnings map[str
 		}
 	}
 	for _, path := range d.obsolete {
-		if failed := g.api.Do(ctx, http.MethodDelete, path, object{}, new(struct{})); !kubeapi.HasCode(failed, http.StatusNotFound) {
-			err = cmp.Or(err, failed)
-		}
+		failed := g.api.Do(ctx, http.MethodDelete, path, object{}, new(struct{}))
+		err = cmp.Or(err, kubeapi.Ignore(failed, http.StatusNotFound))
 	}
 	return err
 }
 
 // create creates a guard's budget, and then its pods.
 func (g *guards) create(ctx context.Context, h *guardedHost) error {
-	var ledger, budget struct{ Metadata guardMetadata }
+	var ledger, budget struct{ Metadata kubeapi.Metadata }
 	if err := g.api.Get(ctx, g.path("configmaps/"+ledgerName), &ledger); err != nil {
 		return err
 	}

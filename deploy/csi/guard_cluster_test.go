@@ -42,7 +42,7 @@ type fakeNode struct {
 }
 
 type fakeBudget struct {
-	Metadata guardMetadata
+	Metadata kubeapi.Metadata
 	Spec     struct{ MinAvailable int }
 	allowed  int // status.disruptionsAllowed, which lags behind the pods
 }

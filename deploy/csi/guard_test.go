@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 // stateOf returns a cluster of servers whose ids are single letters, with one volume for each of rosters. In a roster,
@@ -117,7 +118,7 @@ func TestLedgerForgetsOnlyRetiredServers(t *testing.T) {
 // Controllers of later releases must read this ledger, so the file is never regenerated.
 func TestFormatOfTheLedgerIsStable(t *testing.T) {
 	var stored struct {
-		Metadata guardMetadata
+		Metadata kubeapi.Metadata
 		Data     map[string]string
 	}
 	check(t, json.Unmarshal(must(os.ReadFile("testdata/drain-guards-1.json"))(t), &stored))

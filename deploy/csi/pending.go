@@ -23,10 +23,7 @@ const nodeLabels = "app.kubernetes.io/name=blockrepl-csi,app.kubernetes.io/compo
 
 // pendingPod is a pod that has no node yet.
 type pendingPod struct {
-	Metadata struct {
-		Namespace, Name, UID string
-		CreationTimestamp    time.Time
-	}
+	Metadata kubeapi.Metadata
 	// NominatedNodeName is the node on which the scheduler has evicted pods for this pod.
 	Status struct{ NominatedNodeName string }
 }

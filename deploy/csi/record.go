@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 // Comes from: a PersistentVolume and its claim. Does: condenses them into the note that their volume carries into the
@@ -121,7 +122,7 @@ const provisionedBy = "pv.kubernetes.io/provisioned-by"
 // persistentVolume and volumeClaim are the parts of those objects that the driver reads.
 type (
 	persistentVolume struct {
-		Metadata metadata
+		Metadata kubeapi.Metadata
 		Spec     struct {
 			ClaimRef                                    reference
 			StorageClassName, VolumeAttributesClassName string
@@ -136,18 +137,11 @@ type (
 		}
 	}
 	volumeClaim struct {
-		Metadata struct {
-			reference
-			OwnerReferences []reference
-		}
-		Spec struct {
+		Metadata kubeapi.Metadata
+		Spec     struct {
 			AccessModes []string
 			Resources   struct{ Requests struct{ Storage string } }
 		}
-	}
-	metadata struct {
-		Name        string
-		Annotations map[string]string
 	}
 	reference struct{ Kind, Namespace, Name, UID string }
 )
@@ -169,7 +163,8 @@ func recordOf(volume string, pv *persistentVolume, claim *volumeClaim) *record {
 		// An ephemeral claim is owned by a pod, and its name begins with the pod's name. The owner alone is no proof,
 		// because a StatefulSet also makes a pod the owner while it scales down; the names of its claims end with the
 		// pod's name.
-		r.Ephemeral = slices.ContainsFunc(claim.Metadata.OwnerReferences, func(o reference) bool { return o.Kind == "Pod" && strings.HasPrefix(r.Claim, o.Name+"-") })
+		isItsPod := func(o kubeapi.Owner) bool { return o.Kind == "Pod" && strings.HasPrefix(r.Claim, o.Name+"-") }
+		r.Ephemeral = slices.ContainsFunc(claim.Metadata.OwnerReferences, isItsPod)
 		r.Request = claim.Spec.Resources.Requests.Storage
 		// A claim's access modes are immutable, so the printed claim must repeat them exactly.
 		if !slices.Equal(claim.Spec.AccessModes, s.AccessModes) {

@@ -338,7 +338,7 @@ func TestRecordOfVersion1StaysReadable(t *testing.T) {
 // Bug: a restored claim had the default lease.
 func TestRecordKeepsTheLeaseOfAClaim(t *testing.T) {
 	note := strings.TrimSpace(string(must(os.ReadFile("testdata/record-1-lease.txt"))(t)))
-	pv := &persistentVolume{Metadata: metadata{Name: "by-hand"}}
+	pv := &persistentVolume{Metadata: kubeapi.Metadata{Name: "by-hand"}}
 	pv.Spec.AccessModes = []string{"ReadWriteMany"}
 	pv.Spec.CSI.VolumeAttributes = map[string]string{encryptionKey: luks, leaseKey: "30s"}
 	if got := recordOf("vol0", pv, nil).String(); got != note {

@@ -43,17 +43,11 @@ type services struct {
 // shareService, endpointSlice and volumeAttachment are the parts of those objects that the driver reads.
 type (
 	shareService struct {
-		Metadata struct {
-			Name, UID string
-			Labels    map[string]string
-		}
-		Spec struct{ ClusterIP string }
+		Metadata kubeapi.Metadata
+		Spec     struct{ ClusterIP string }
 	}
 	endpointSlice struct {
-		Metadata struct {
-			Name, ResourceVersion string
-			Annotations           map[string]string
-		}
+		Metadata    kubeapi.Metadata
 		AddressType string
 		Endpoints   []struct{ Addresses []string }
 	}
@@ -126,10 +120,7 @@ func (s *services) createSlice(ctx context.Context, share *client.Share, service
 		"ports":       []any{map[string]any{"name": portName, "port": share.Port}},
 		"endpoints":   []any{},
 	}, new(struct{}))
-	if kubeapi.HasCode(err, http.StatusConflict) {
-		return nil
-	}
-	return err
+	return kubeapi.Ignore(err, http.StatusConflict)
 }
 
 func addressType(address netip.Addr) string {
@@ -141,10 +132,7 @@ func addressType(address netip.Addr) string {
 
 func (s *services) remove(ctx context.Context, name string) error {
 	err := s.api.Do(ctx, http.MethodDelete, s.path()+"/"+name, nil, new(struct{}))
-	if kubeapi.HasCode(err, http.StatusNotFound) {
-		return nil
-	}
-	return err
+	return kubeapi.Ignore(err, http.StatusNotFound)
 }
 
 // round deletes the Services whose shares are gone, and creates the objects again that somebody has deleted.

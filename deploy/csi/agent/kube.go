@@ -62,7 +62,7 @@ func (k *kube) daemonSet(ctx context.Context) (kubeapi.DaemonSet, error) {
 	switch {
 	case refused && k.tokenExpired():
 		return set, errTokenExpired
-	case refused, kubeapi.HasCode(err, http.StatusNotFound), kubeapi.HasCode(err, http.StatusForbidden), set.Metadata.DeletionTimestamp != "":
+	case refused, kubeapi.HasCode(err, http.StatusNotFound), kubeapi.HasCode(err, http.StatusForbidden), !set.Metadata.DeletionTimestamp.IsZero():
 		return set, errDismissed
 	}
 	return set, err

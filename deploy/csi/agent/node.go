@@ -2,13 +2,13 @@ package main
 
 import (
 	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 const (
@@ -20,27 +20,13 @@ const (
 // controlPlaneTaints lists the taints with which Kubernetes distributions keep workloads off their control plane nodes.
 var controlPlaneTaints = []string{"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master", "node-role.kubernetes.io/etcd", "CriticalAddonsOnly"}
 
-// node is the part of a Node that the agent reads.
-type node struct {
-	Metadata struct {
-		Name                string
-		Labels, Annotations map[string]string
-	}
-	Spec struct {
-		Taints        []taint
-		Unschedulable bool // cordoned
-	}
-	Status struct{ Addresses []nodeAddress }
-}
-
-type taint struct{ Key, Effect string }
-
-type nodeAddress struct{ Type, Address string }
+// node adds to a Node what it means for its server.
+type node kubeapi.Node
 
 // stores reports whether the node should hold copies of volumes. It should if it has all the given labels or, if no
 // labels are given, if no taint reserves it for the control plane.
 func (n *node) stores(labels map[string]string) bool {
-	reserves := func(t taint) bool {
+	reserves := func(t kubeapi.Taint) bool {
 		return slices.Contains(controlPlaneTaints, t.Key) && t.Effect != "PreferNoSchedule"
 	}
 	return n.hasLabels(labels) && (len(labels) > 0 || !slices.ContainsFunc(n.Spec.Taints, reserves))
@@ -80,10 +66,7 @@ func placeLabel(name string) string {
 	return name[:wordMax-9] + "-" + digest(name)[:8]
 }
 
-func digest(text string) string {
-	sum := sha256.Sum256([]byte(text))
-	return hex.EncodeToString(sum[:])
-}
+func digest(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
 
 // parseLabels reads pairs of the form KEY=VALUE.
 func parseLabels(pairs []string) (map[string]string, error) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 func TestEveryNodeNameGivesAnIDAndAPlaceOfItsOwn(t *testing.T) {
@@ -36,19 +37,19 @@ func TestWorkersHoldCopiesUnlessLabelsSelect(t *testing.T) {
 	ssd := map[string]string{"disk": "ssd"}
 	for _, c := range []struct {
 		labels, selected map[string]string
-		taint            taint
+		taint            kubeapi.Taint
 		want             bool
 	}{
 		{want: true},
 		{labels: map[string]string{"node-role.kubernetes.io/control-plane": "true"}, want: true}, // as in k3s
-		{taint: taint{"node-role.kubernetes.io/control-plane", "NoSchedule"}},
-		{taint: taint{"node.kubernetes.io/unschedulable", "NoSchedule"}, want: true}, // cordoned
-		{labels: ssd, selected: ssd, taint: taint{"node-role.kubernetes.io/control-plane", "NoSchedule"}, want: true},
+		{taint: kubeapi.Taint{Key: "node-role.kubernetes.io/control-plane", Effect: "NoSchedule"}},
+		{taint: kubeapi.Taint{Key: "node.kubernetes.io/unschedulable", Effect: "NoSchedule"}, want: true}, // cordoned
+		{labels: ssd, selected: ssd, taint: kubeapi.Taint{Key: "node-role.kubernetes.io/control-plane", Effect: "NoSchedule"}, want: true},
 		{selected: ssd},
 		{selected: map[string]string{"storage": ""}},
 	} {
 		n := new(node)
-		n.Metadata.Labels, n.Spec.Taints = c.labels, []taint{c.taint}
+		n.Metadata.Labels, n.Spec.Taints = c.labels, []kubeapi.Taint{c.taint}
 		if n.stores(c.selected) != c.want {
 			t.Errorf("%+v: got %t", c, !c.want)
 		}

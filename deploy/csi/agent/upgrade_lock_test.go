@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 	"github.com/blockrepl/blockrepl/deploy/csi/settle"
 )
 
@@ -165,7 +166,9 @@ func TestServerFollowsTheAddressAndTheCordonOfItsNode(t *testing.T) {
 
 	moved := c.subnet + "9"
 	c.change(func() {
-		c.nodes["c"].Status.Addresses = []nodeAddress{{"Hostname", "c"}, {"InternalIP", "fd00::1"}, {"InternalIP", moved}}
+		c.nodes["c"].Status.Addresses = []kubeapi.NodeAddress{
+			{Type: "Hostname", Address: "c"}, {Type: "InternalIP", Address: "fd00::1"}, {Type: "InternalIP", Address: moved},
+		}
 	})
 	third.awaitLog("peers=" + moved)
 	a.awaitVolume(client.StateHealthy, "a", "b", "c")

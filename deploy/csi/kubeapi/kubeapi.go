@@ -81,6 +81,14 @@ func HasCode(err error, code int) bool {
 	return ok && e.Code == code
 }
 
+// Ignore returns err, or nil if it is an Error with that HTTP status.
+func Ignore(err error, code int) error {
+	if HasCode(err, code) {
+		return nil
+	}
+	return err
+}
+
 // Get decodes the object at a path into out.
 func (k *Client) Get(ctx context.Context, path string, out any) error {
 	return k.Do(ctx, http.MethodGet, path, nil, out)
