@@ -26,30 +26,24 @@ func (c *controller) startLoops(ctx context.Context, o options, running *sync.Wa
 	if err != nil {
 		return fmt.Errorf("--record-claims, --guards, --watch-pods and --shares need Kubernetes: %w", err)
 	}
+	start := func(round func(context.Context) error, every time.Duration, wakeups <-chan struct{}, message string) {
+		running.Go(func() { repeat(ctx, round, every, wakeups, c.log, message) })
+	}
 	if o.record {
-		r := &recorder{cluster: c.cluster, api: api, wakeups: make(chan struct{}, 1)}
-		c.recorder = r
-		running.Go(func() {
-			repeat(ctx, r.round, recordEvery, r.wakeups, c.log, "Kubernetes claims are not recorded, so a restore would not bring them back")
-		})
+		c.recorder = &recorder{cluster: c.cluster, api: api, wakeups: make(chan struct{}, 1)}
+		start(c.recorder.round, recordEvery, c.recorder.wakeups, "Kubernetes claims are not recorded, so a restore would not bring them back")
 	}
 	if o.guards != "" {
 		g := &guards{readState: c.readState, newSalt: rand.Text, api: api, log: c.log, namespace: o.guards, image: o.guardImage}
-		running.Go(func() {
-			repeat(ctx, g.round, guardEvery, nil, c.log, "the guard pods, which delay the drain of a node that volumes need, are not up to date")
-		})
+		start(g.round, guardEvery, nil, "the guard pods, which delay the drain of a node that volumes need, are not up to date")
 	}
 	if o.watchPods {
 		w := &pendingWatch{api: api, log: c.log}
-		running.Go(func() {
-			repeat(ctx, w.round, pendingEvery, nil, c.log, "the pod of a server or driver gets no event if it waits on a full node")
-		})
+		start(w.round, pendingEvery, nil, "the pod of a server or driver gets no event if it waits on a full node")
 	}
 	if keepsServices {
 		c.services = &services{cluster: c.cluster, api: api, namespace: o.shares}
-		running.Go(func() {
-			repeat(ctx, c.services.round, servicesEvery, nil, c.log, "the Services of ReadWriteMany claims are not checked")
-		})
+		start(c.services.round, servicesEvery, nil, "the Services of ReadWriteMany claims are not checked")
 	}
 	return nil
 }

@@ -144,17 +144,6 @@ func errLostSnapshot(v *client.ClusterVolume, b client.Snapshot) error {
 	return status.Errorf(codes.NotFound, "snapshot %s of volume %s is lost: no copy has its content; see `%v`", b.Name, v.Name, finding.Run("status", v.Name))
 }
 
-// removed returns the name under which a removed volume is kept, or "".
-func (c cluster) removed(ctx context.Context, id string) (string, error) {
-	list, err := c.admin.VolumesOf(ctx, volumeUUIDs(id)...)
-	for _, v := range list.Removed {
-		if v.UUID == id && !v.Copy {
-			return v.Name, nil
-		}
-	}
-	return "", rpcError(err, codes.Unavailable)
-}
-
 // rpcError translates a server's error into a gRPC error, and nil into nil. If the server refused the command, the code
 // is refused. A server's "not found" becomes Unavailable, so that the caller retries: the driver names only volumes
 // that the cluster's state has just shown, and the next attempt finds out whether the volume is gone.

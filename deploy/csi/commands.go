@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -165,9 +165,7 @@ func (c *command) printJSON(report any) error {
 	if !c.json {
 		return nil
 	}
-	encoder := json.NewEncoder(c.remarks)
-	encoder.SetIndent("", "  ")
-	return encoder.Encode(report)
+	return term.PrintJSON(c.remarks, report)
 }
 
 // printAfter prints the Kubernetes objects of the volumes after a restore or an activation that has ended with err. It

@@ -81,17 +81,14 @@ func (c *controller) withVolume(ctx context.Context, id string, do func(*client.
 // DeleteVolume removes a volume. It refuses while the volume has CSI snapshots, because they would be deleted with it.
 func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
 	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *clusterState) error {
-		list, err := c.admin.ByID(v.UUID).Snapshots(ctx, v.Name)
-		if err == nil {
-			err = list.CheckCurrent()
-		}
+		list, err := c.currentSnapshots(ctx, v)
 		if err != nil {
-			return rpcError(err, codes.Unavailable)
+			return err
 		}
-		if i := slices.IndexFunc(list.Snapshots, func(b client.Snapshot) bool { return ownSnapshot(b.Name) }); i >= 0 {
-			return status.Errorf(codes.FailedPrecondition, "volume %s holds snapshot %s; delete its snapshots first", v.Name, list.Snapshots[i].Name)
+		if i := slices.IndexFunc(list, func(b client.Snapshot) bool { return ownSnapshot(b.Name) }); i >= 0 {
+			return status.Errorf(codes.FailedPrecondition, "volume %s holds snapshot %s; delete its snapshots first", v.Name, list[i].Name)
 		}
-		if err := checkAdminHolds(v, list.Snapshots...); err != nil {
+		if err := checkAdminHolds(v, list...); err != nil {
 			return err
 		}
 		if c.jobs.reads(v.UUID) {
@@ -99,9 +96,10 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 		}
 		// A share is left if a VolumeAttachment was deleted by force. The servers refuse to remove it while it is mounted.
 		if share := s.shareOf(v); share != nil && sharespec.IsForNodes(&share.Share) {
-			if err := c.removeShare(ctx, v, &share.Share); err != nil {
-				return err
+			if _, err := c.admin.ByID(v.UUID).DeleteShare(ctx, v.Name, client.RemoveShareRequest{}); err != nil {
+				return rpcError(err, codes.FailedPrecondition)
 			}
+			c.removeService(ctx, v, &share.Share)
 		}
 		_, err = c.admin.ByID(v.UUID).Remove(ctx, v.Name, client.RemoveRequest{AsPlatform: true})
 		if err != nil && v.Clients() == 0 && c.lacksServers(ctx) {
@@ -124,11 +122,10 @@ func (c cluster) lacksServers(ctx context.Context) bool {
 // discard deletes a removed volume for good, which frees its space. The servers would otherwise keep it so that it can
 // be undeleted.
 func (c *controller) discard(ctx context.Context, id string) error {
-	kept, err := c.removed(ctx, id)
-	if kept == "" {
-		return err
+	list, err := c.admin.VolumesOf(ctx, volumeUUIDs(id)...)
+	if i := slices.IndexFunc(list.Removed, func(v client.KeptVolume) bool { return v.UUID == id && !v.Copy }); i >= 0 {
+		_, err = c.admin.Remove(ctx, list.Removed[i].Name, client.RemoveRequest{AcceptLoss: true})
 	}
-	_, err = c.admin.Remove(ctx, kept, client.RemoveRequest{AcceptLoss: true})
 	return rpcError(err, codes.Unavailable)
 }
 

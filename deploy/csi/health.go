@@ -48,14 +48,10 @@ func (c cluster) inspect(ctx context.Context, id string) (*client.ClusterVolume,
 	if err := required("volume_id", id); err != nil {
 		return nil, nil, err
 	}
-	s, err := c.readVolumes(ctx, id)
-	if err != nil {
-		return nil, nil, err
+	v, s, err := c.find(ctx, id)
+	if s != nil && s.VolumeByID(id) != nil {
+		return s.VolumeByID(id), s, nil
 	}
-	if v := s.VolumeByID(id); v != nil {
-		return v, s, nil
-	}
-	v, err := c.lookUp(ctx, s, id)
 	return v, s, err
 }
 

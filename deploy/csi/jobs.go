@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -74,7 +75,7 @@ func (js *jobs) start(q *csi.CreateVolumeRequest, do jobFunc) (*job, error) {
 		return nil, status.Errorf(codes.Aborted, "volume %s is being created with other arguments", q.GetName())
 	case js.ctx.Err() != nil:
 		return nil, status.Error(codes.Unavailable, "the driver is stopping")
-	case js.countLocked(func(*job) bool { return true }) >= jobsMax:
+	case len(js.runningLocked()) >= jobsMax:
 		return nil, status.Errorf(codes.Unavailable, "%d volumes are being created already", jobsMax)
 	}
 	j = &job{request: q, done: make(chan struct{})}
@@ -106,20 +107,14 @@ func (js *jobs) forget(j *job) {
 func (js *jobs) reads(id string) bool {
 	js.mu.Lock()
 	defer js.mu.Unlock()
-	return js.countLocked(func(j *job) bool {
+	return slices.ContainsFunc(js.runningLocked(), func(j *job) bool {
 		source := j.request.GetVolumeContentSource()
 		return source.GetVolume().GetVolumeId() == id || source.GetSnapshot().GetSnapshotId() == id
-	}) > 0
+	})
 }
 
-// countLocked counts the running jobs that match.
-func (js *jobs) countLocked(match func(*job) bool) (n int) {
-	for _, j := range js.byName {
-		if j.running() && match(j) {
-			n++
-		}
-	}
-	return n
+func (js *jobs) runningLocked() []*job {
+	return slices.DeleteFunc(slices.Collect(maps.Values(js.byName)), func(j *job) bool { return !j.running() })
 }
 
 func (j *job) running() bool { return !clock.IsClosed(j.done) }

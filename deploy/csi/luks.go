@@ -29,7 +29,7 @@ func (d *device) decrypted() string { return holder(d.path, d.mapping()) }
 func holder(device, name string) string {
 	holders, _ := filepath.Glob(filepath.Join("/sys/block", filepath.Base(device), "holders/dm-*")) // the pattern is valid
 	for _, holder := range holders {
-		if text, _ := os.ReadFile(filepath.Join(holder, "dm/name")); strings.TrimSpace(string(text)) == name {
+		if readTrimmed(filepath.Join(holder, "dm/name")) == name {
 			return "/dev/" + filepath.Base(holder)
 		}
 	}
@@ -68,9 +68,13 @@ func (n *node) openLUKS(d *device, passphrase string) error {
 	return cryptsetup(passphrase, args...)
 }
 
-// cryptsetup runs the program with the passphrase on its standard input.
 func cryptsetup(passphrase string, args ...string) error {
-	cmd := exec.Command("cryptsetup", args...)
+	return runMapper("cryptsetup", passphrase, args)
+}
+
+// runMapper runs a program of the device mapper, with the passphrase, if any, on its standard input.
+func runMapper(program, passphrase string, args []string) error {
+	cmd := exec.Command(program, args...)
 	cmd.Stdin = strings.NewReader(passphrase)
 	cmd.Env = append(os.Environ(), withoutUdev)
 	out, err := cmd.CombinedOutput()
@@ -79,7 +83,7 @@ func cryptsetup(passphrase string, args ...string) error {
 	case err == nil:
 		return nil
 	case cmd.ProcessState.ExitCode() == wrongPassphrase && passphrase != "":
-		return status.Errorf(codes.PermissionDenied, "cryptsetup %s: %s", args[0], bytes.TrimSpace(out))
+		return status.Errorf(codes.PermissionDenied, "%s %s: %s", program, args[0], bytes.TrimSpace(out))
 	}
-	return status.Errorf(codes.Internal, "cryptsetup %s: %v: %s", args[0], err, bytes.TrimSpace(out))
+	return status.Errorf(codes.Internal, "%s %s: %v: %s", program, args[0], err, bytes.TrimSpace(out))
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -60,18 +61,15 @@ func (c cluster) claimRecord(ctx context.Context, v *client.ClusterVolume) (*rec
 	if err != nil {
 		return nil, rpcError(err, codes.Unavailable)
 	}
-	for _, line := range list.Volumes {
-		if line.UUID != v.UUID {
-			continue
-		}
-		r, err := parseRecord(line.Claim, line.Name)
-		if err == nil && !r.Cut {
-			return r, nil
-		}
-		return nil, status.Errorf(codes.FailedPrecondition, "volume %s begins with a LUKS header, and has no complete record of its Kubernetes claim "+
-			"that says whether pods see that header; back up the whole device, and see `blockrepl-csi claims %[1]s`", v.Name)
+	i := slices.IndexFunc(list.Volumes, func(line client.VolumeLine) bool { return line.UUID == v.UUID })
+	if i < 0 {
+		return nil, status.Errorf(codes.Unavailable, "volume %s is on no server that answers; see `blockrepl status`", v.Name)
 	}
-	return nil, status.Errorf(codes.Unavailable, "volume %s is on no server that answers; see `blockrepl status`", v.Name)
+	if r, err := parseRecord(list.Volumes[i].Claim, list.Volumes[i].Name); err == nil && !r.Cut {
+		return r, nil
+	}
+	return nil, status.Errorf(codes.FailedPrecondition, "volume %s begins with a LUKS header, and has no complete record of its Kubernetes claim "+
+		"that says whether pods see that header; back up the whole device, and see `blockrepl-csi claims %[1]s`", v.Name)
 }
 
 // hasLUKSHeader also looks for the second header of LUKS2, because cryptsetup opens a device whose first is damaged.

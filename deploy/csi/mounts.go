@@ -53,9 +53,9 @@ func (t mounts) at(path string) *mount.MountInfo {
 func (t mounts) of(device string) (list mounts) {
 	name := filepath.Base(device)
 	// The file may be missing, because the kernel creates devices on demand.
-	number, _ := os.ReadFile(filepath.Join("/sys/block", name, "dev"))
+	number := readTrimmed(filepath.Join("/sys/block", name, "dev"))
 	for _, m := range t {
-		if isNode(&m) && m.Root == "/"+name || fmt.Sprintf("%d:%d", m.Major, m.Minor) == strings.TrimSpace(string(number)) {
+		if isNode(&m) && m.Root == "/"+name || fmt.Sprintf("%d:%d", m.Major, m.Minor) == number {
 			list = append(list, m)
 		}
 	}
@@ -93,6 +93,12 @@ func protect(path string, on bool) error {
 		value = 1
 	}
 	return withDevice(path, func(f *os.File) error { return unix.IoctlSetPointerInt(int(f.Fd()), unix.BLKROSET, value) })
+}
+
+// readTrimmed returns the text of a file in sysfs or procfs without its final newline, or "" if there is no such file.
+func readTrimmed(path string) string {
+	text, _ := os.ReadFile(path)
+	return strings.TrimSpace(string(text))
 }
 
 // attribute returns a number from a device's directory in sysfs.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"regexp"
 	"slices"
@@ -48,8 +47,7 @@ func fit(name string, limit int) string {
 }
 
 func digest(text string, length int) string {
-	sum := sha256.Sum256([]byte(text))
-	return hex.EncodeToString(sum[:])[:length]
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(text)))[:length]
 }
 
 func volumeName(name string) string { return prefixedName("", name) }

@@ -28,18 +28,18 @@ func (n *node) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolumeRe
 	if err := n.refuseWithoutServer(ctx, canonical(q.GetTargetPath())); err != nil {
 		return nil, err
 	}
-	if grantsShare(q.GetPublishContext()) {
-		return &csi.NodePublishVolumeResponse{}, n.publishShare(ctx, q)
-	}
-	export, err := parseGrant(q.GetVolumeId(), q.GetPublishContext(), a.readOnly)
-	if err != nil {
-		return nil, err
-	}
 	release, err := n.locks.acquire(ctx, q.GetVolumeId())
 	if err != nil {
 		return nil, err
 	}
 	defer release()
+	if grantsShare(q.GetPublishContext()) {
+		return &csi.NodePublishVolumeResponse{}, n.publishShare(q)
+	}
+	export, err := parseGrant(q.GetVolumeId(), q.GetPublishContext(), a.readOnly)
+	if err != nil {
+		return nil, err
+	}
 	staging := canonical(q.GetStagingTargetPath())
 	d := n.devices.get(q.GetVolumeId(), staging)
 	if d != nil && (!d.usable() || d.Token != export.Token) {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -101,11 +100,4 @@ func loopOn(file *os.File) (*os.File, error) {
 	}
 }
 
-func dmsetup(args ...string) error {
-	cmd := exec.Command("dmsetup", args...)
-	cmd.Env = append(os.Environ(), withoutUdev)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return status.Errorf(codes.Internal, "dmsetup %s: %v: %s", args[0], err, bytes.TrimSpace(out))
-	}
-	return nil
-}
+func dmsetup(args ...string) error { return runMapper("dmsetup", "", args) }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,8 +40,8 @@ type nodeGateway struct {
 	nbd       client.Addr
 	layer     *luksLayer
 
-	shares  atomic.Pointer[map[string]gateway.Share] // by serial; nil until the server has sent them
-	failure atomic.Pointer[error]                    // why the gateway does not run, or nil
+	shares  atomic.Pointer[[]gateway.Share] // nil until the server has sent them
+	failure atomic.Pointer[error]           // why the gateway does not run, or nil
 }
 
 // runShares starts the gateway and the watch over the node's mounts of shares. Both end with ctx.
@@ -92,36 +93,25 @@ func (g *nodeGateway) serve(ctx context.Context, kinds map[client.ShareKind]expo
 }
 
 func (g *nodeGateway) define(list []gateway.Share) {
-	bySerial := map[string]gateway.Share{}
-	for _, share := range list {
-		bySerial[share.Serial] = share
-	}
-	g.shares.Store(&bySerial)
+	g.shares.Store(new(slices.Clone(list)))
 	g.failure.Store(nil)
+}
+
+// known returns the shares that this node's server has sent.
+func (g *nodeGateway) known() []gateway.Share { return *cmp.Or(g.shares.Load(), new([]gateway.Share)) }
+
+func (g *nodeGateway) isAdmittedBy(share gateway.Share) bool {
+	return slices.Contains(share.Initiators, g.node)
 }
 
 // admitting returns the share with a serial, if this node's server knows that the share admits this node.
 func (g *nodeGateway) admitting(serial string) (gateway.Share, bool) {
-	shares := g.shares.Load()
-	if shares == nil {
-		return gateway.Share{}, false
-	}
-	share := (*shares)[serial]
-	return share, slices.Contains(share.Initiators, g.node)
-}
-
-// admitsToAny reports whether this node's server knows of a share that admits this node.
-func (g *nodeGateway) admitsToAny() bool {
-	shares := g.shares.Load()
-	if shares == nil {
-		return false
-	}
-	for _, share := range *shares {
-		if slices.Contains(share.Initiators, g.node) {
-			return true
+	for _, share := range g.known() {
+		if share.Serial == serial {
+			return share, g.isAdmittedBy(share)
 		}
 	}
-	return false
+	return gateway.Share{}, false
 }
 
 // gatewayHost adds to a host what Kubernetes needs: the passphrases, and the Service's endpoint.

@@ -89,14 +89,6 @@ func (c *controller) unpublishShare(ctx context.Context, v *client.ClusterVolume
 	return rpcError(err, codes.Unavailable)
 }
 
-func (c *controller) removeShare(ctx context.Context, v *client.ClusterVolume, share *client.Share) error {
-	if _, err := c.admin.ByID(v.UUID).DeleteShare(ctx, v.Name, client.RemoveShareRequest{}); err != nil {
-		return rpcError(err, codes.FailedPrecondition)
-	}
-	c.removeService(ctx, v, share)
-	return nil
-}
-
 func (c *controller) removeService(ctx context.Context, v *client.ClusterVolume, share *client.Share) {
 	if c.services == nil {
 		return

@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/share/gateway"
 	"github.com/blockrepl/blockrepl/blockrepl/share/linuxhost/export"
 	"google.golang.org/grpc/codes"
@@ -44,10 +44,7 @@ func (l *luksLayer) saveKey(id, passphrase string) error {
 	if err := os.MkdirAll(l.keyDir, 0o700); err != nil {
 		return internal(err)
 	}
-	if err := os.WriteFile(l.keyFile(id)+".new", []byte(passphrase), 0o600); err != nil {
-		return internal(err)
-	}
-	return internal(os.Rename(l.keyFile(id)+".new", l.keyFile(id)))
+	return internal(atomicfile.Write(atomicfile.Host{}, l.keyFile(id), []byte(passphrase)))
 }
 
 func (l *luksLayer) forgetKey(id string) error {
@@ -102,36 +99,23 @@ func (l *luksLayer) clearIfBlank(d *device) (bool, error) {
 }
 
 func (l *luksLayer) Resize(_ context.Context, _ gateway.Share, dir string) error {
-	name, err := openMapping(dir)
-	if name == "" {
-		return err
-	}
-	return withoutCode(cryptsetup("", "resize", name))
+	return changeMapping(dir, "resize")
 }
 
-func (l *luksLayer) Close(_ context.Context, _, dir string) error {
-	name, err := openMapping(dir)
-	if name == "" {
-		return err
-	}
-	return withoutCode(cryptsetup("", "close", name))
-}
+func (l *luksLayer) Close(_ context.Context, _, dir string) error { return changeMapping(dir, "close") }
 
-// openMapping returns the name of a share's decrypted device, or "" if there is no such device.
-func openMapping(dir string) (string, error) {
+// changeMapping runs an action of cryptsetup on a share's decrypted device, if there is such a device.
+func changeMapping(dir, action string) error {
 	name, err := os.ReadFile(mappingFile(dir))
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
+		return nil
 	}
 	files, _ := filepath.Glob("/sys/block/dm-*/dm/name") // the pattern is valid
-	hasName := func(file string) bool {
-		text, _ := os.ReadFile(file)
-		return strings.TrimSpace(string(text)) == string(name)
-	}
+	hasName := func(file string) bool { return readTrimmed(file) == string(name) }
 	if err != nil || !slices.ContainsFunc(files, hasName) {
-		return "", err
+		return err
 	}
-	return string(name), nil
+	return withoutCode(cryptsetup("", action, string(name)))
 }
 
 // withoutCode turns a gRPC error, or nil, into an error for a share's status.

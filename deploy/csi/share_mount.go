@@ -121,6 +121,7 @@ func (g shareGrant) isCurrent(m *mount.MountInfo) bool {
 	return serial == g.serial && !isAborted(m)
 }
 
+// stageShare mounts the share on the staging directory. The caller holds the volume's lock.
 func (n *node) stageShare(ctx context.Context, q *csi.NodeStageVolumeRequest, a access) error {
 	g, err := parseShareGrant(q.GetVolumeId(), q.GetPublishContext())
 	if err != nil {
@@ -133,11 +134,6 @@ func (n *node) stageShare(ctx context.Context, q *csi.NodeStageVolumeRequest, a 
 	if n.gateway == nil || a.block {
 		return errNoShares
 	}
-	release, err := n.locks.acquire(ctx, g.id)
-	if err != nil {
-		return err
-	}
-	defer release()
 	ctx, cancel := context.WithTimeout(ctx, shareMountWait)
 	defer cancel()
 	share, err := n.awaitAdmission(ctx, g)
@@ -237,8 +233,7 @@ func (n *node) mountWhenServed(ctx context.Context, g shareGrant, mountOnce func
 }
 
 func hasFileSystem(name string) bool {
-	known, _ := os.ReadFile("/proc/filesystems")
-	return slices.Contains(strings.Fields(string(known)), name)
+	return slices.Contains(strings.Fields(readTrimmed("/proc/filesystems")), name)
 }
 
 // mountAs mounts with machineName as the host's name, which the kernel then sends with all calls of that mount. A child
@@ -266,16 +261,12 @@ func mountAs(ctx context.Context, machineName, source, target, options string) e
 	return <-result
 }
 
-func (n *node) publishShare(ctx context.Context, q *csi.NodePublishVolumeRequest) error {
+// publishShare binds the staged share to a pod's path. The caller holds the volume's lock.
+func (n *node) publishShare(q *csi.NodePublishVolumeRequest) error {
 	g, err := parseShareGrant(q.GetVolumeId(), q.GetPublishContext())
 	if err != nil {
 		return err
 	}
-	release, err := n.locks.acquire(ctx, g.id)
-	if err != nil {
-		return err
-	}
-	defer release()
 	table, err := readMounts()
 	if err != nil {
 		return err

@@ -21,7 +21,7 @@ const driverSet = "blockrepl-csi-node"
 func (g *nodeGateway) awaitSettledShares(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, settle.WaitMax)
 	defer cancel()
-	if shares := g.shares.Load(); shares == nil || len(*shares) == 0 {
+	if len(g.known()) == 0 {
 		return
 	}
 	err := g.checkSettled(ctx)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -76,10 +75,7 @@ func abortFile(m *mount.MountInfo) string {
 	return fmt.Sprintf("/sys/fs/nfs/%d:%d/shutdown", m.Major, m.Minor)
 }
 
-func isAborted(m *mount.MountInfo) bool {
-	text, _ := os.ReadFile(abortFile(m))
-	return strings.TrimSpace(string(text)) == "1"
-}
+func isAborted(m *mount.MountInfo) bool { return readTrimmed(abortFile(m)) == "1" }
 
 // abort makes the requests of a share's mounts fail: all of them since Linux 6.5, and before that those that wait now.
 func abort(m *mount.MountInfo) {
@@ -97,7 +93,7 @@ func abort(m *mount.MountInfo) {
 // lease, up to 8 seconds later. The pods of all other nodes could open no file until this node has returned.
 func (n *node) pingShares(ctx context.Context, readTable func() (mounts, error), ping func(path string) ([]*csi.VolumeUsage, error)) {
 	for clock.Sleep(ctx, pingSharesEvery) {
-		if !n.gateway.admitsToAny() { // most nodes need not read their mount table
+		if !slices.ContainsFunc(n.gateway.known(), n.gateway.isAdmittedBy) { // most nodes need not read their mount table
 			continue
 		}
 		table, _ := readTable() // abortLostShares logs this error

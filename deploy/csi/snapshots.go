@@ -89,13 +89,18 @@ func (c cluster) scan(ctx context.Context, volumes []client.ClusterVolume) ([][]
 	var all errgroup.Group
 	all.SetLimit(scanParallel)
 	for i := range volumes {
-		all.Go(func() error {
-			list, err := c.admin.ByID(volumes[i].UUID).Snapshots(ctx, volumes[i].Name)
-			lists[i] = list.Snapshots
-			return rpcError(cmp.Or(err, list.CheckCurrent()), codes.Unavailable)
+		all.Go(func() (err error) {
+			lists[i], err = c.currentSnapshots(ctx, &volumes[i])
+			return err
 		})
 	}
 	return lists, all.Wait()
+}
+
+// currentSnapshots returns the snapshots of a volume, and an error if the list may be out of date.
+func (c cluster) currentSnapshots(ctx context.Context, v *client.ClusterVolume) ([]client.Snapshot, error) {
+	list, err := c.admin.ByID(v.UUID).Snapshots(ctx, v.Name)
+	return list.Snapshots, rpcError(cmp.Or(err, list.CheckCurrent()), codes.Unavailable)
 }
 
 // ensureSnapshot returns the snapshot that q names, and takes it first if the volume lacks it.

@@ -64,6 +64,11 @@ func (n *node) NodeStageVolume(ctx context.Context, q *csi.NodeStageVolumeReques
 	if err != nil {
 		return nil, err
 	}
+	release, err := n.locks.acquire(ctx, q.GetVolumeId())
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	if grantsShare(q.GetPublishContext()) {
 		return &csi.NodeStageVolumeResponse{}, n.stageShare(ctx, q, a)
 	}
@@ -79,11 +84,6 @@ func (n *node) NodeStageVolume(ctx context.Context, q *csi.NodeStageVolumeReques
 		return nil, err
 	}
 	a.shared = a.shared && passphrase == ""
-	release, err := n.locks.acquire(ctx, q.GetVolumeId())
-	if err != nil {
-		return nil, err
-	}
-	defer release()
 	return &csi.NodeStageVolumeResponse{}, n.stage(ctx, export, canonical(q.GetStagingTargetPath()), a, passphrase)
 }
 
