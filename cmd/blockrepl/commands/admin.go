@@ -89,22 +89,28 @@ func refusal(e *client.CommandError) *term.Failure {
 	return f
 }
 
-// command sends request q about one volume, stores the report in r and prints it. It is clusterCommand for a client
-// method that takes a volume's name.
-func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, r *Report, show func(io.Writer)) error {
-	return clusterCommand(c, func(ctx context.Context, q Request) (Report, error) { return ask(ctx, volume, q) }, q, r, show)
-}
-
-// clusterCommand calls ask, a method of client.Client, and prints the report as JSON or with show.
-// Ctrl-C cancels the request.
-func clusterCommand[Request, Report any](c *cli.Context, ask func(context.Context, Request) (Report, error), q Request, r *Report, show func(io.Writer)) (err error) {
+// carryOut sends request q about one volume by ask, a method of client.Client, and prints the report as JSON or with
+// show. It returns the report for a command whose exit status depends on it. Ctrl-C cancels the request.
+func carryOut[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, show func(io.Writer, *Report)) (*Report, error) {
 	ctx, cancel := untilTimeout(c)
 	defer cancel()
-	if *r, err = ask(ctx, q); err != nil {
+	r, err := ask(ctx, volume, q)
+	if err != nil {
 		printOutcome(c, err)
-		return err
+		return nil, err
 	}
-	return output(c, r, show)
+	return &r, output(c, &r, func(w io.Writer) { show(w, &r) })
+}
+
+// command is carryOut for a command that is done once its report is printed.
+func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, show func(io.Writer, *Report)) error {
+	_, err := carryOut(c, ask, volume, q, show)
+	return err
+}
+
+// clusterCommand is command for a request that names no volume.
+func clusterCommand[Request, Report any](c *cli.Context, ask func(context.Context, Request) (Report, error), q Request, show func(io.Writer, *Report)) error {
+	return command(c, func(ctx context.Context, _ string, q Request) (Report, error) { return ask(ctx, q) }, "", q, show)
 }
 
 // printOutcome prints err as JSON on standard output, if --json is set and the failed command may have changed

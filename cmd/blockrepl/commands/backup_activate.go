@@ -69,7 +69,7 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 		return term.Usagef("backup activate: want VOLUME, or --all")
 	}
 	q := client.ActivateRequest{Volumes: c.Args().Slice(), All: c.Bool("all"), IgnoreArchive: c.Bool("ignore-archive"), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}
-	activate := func(ctx context.Context, q client.ActivateRequest) (client.ActivateReport, error) {
+	activate := func(ctx context.Context, _ string, q client.ActivateRequest) (client.ActivateReport, error) {
 		watching, stop := context.WithCancel(ctx)
 		var watcher sync.WaitGroup
 		watcher.Go(func() { showCatchUp(watching, c, a) })
@@ -77,11 +77,11 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 		defer stop()
 		return a.Activate(ctx, q)
 	}
-	var r client.ActivateReport
-	if err := clusterCommand(c, activate, q, &r, func(w io.Writer) { printActivation(c, w, &r) }); err != nil {
+	r, err := carryOut(c, activate, "", q, func(w io.Writer, r *client.ActivateReport) { printActivation(c, w, r) })
+	if err != nil {
 		return err
 	}
-	return activationFailure(c, &r)
+	return activationFailure(c, r)
 }
 
 // activationFailure returns the error for a `backup activate` that failed for some volumes, or nil. The error is a

@@ -137,8 +137,7 @@ func changeArchive(c *cli.Context, a *client.Client, q client.SetArchiveRequest,
 		q.IfVersion = &plan.PreviousVersion // the operator's answer holds only for the setting that the plan saw
 	}
 	q.DryRun = c.Bool("dry-run")
-	var r client.SetArchiveReport
-	return clusterCommand(c, a.SetArchive, q, &r, func(w io.Writer) { printArchiveChange(c, w, &r) })
+	return clusterCommand(c, a.SetArchive, q, func(w io.Writer, r *client.SetArchiveReport) { printArchiveChange(c, w, r) })
 }
 
 func printConsequences(w io.Writer, heading string, consequences []string) {

@@ -51,7 +51,8 @@ EXIT STATUS:
 const findWait = 30 * time.Second
 
 func archiveDrill(c *cli.Context, a *client.Client) error {
-	if _, err := asOfTime(c); err != nil {
+	asOf, err := asOfTime(c)
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(c.Context, min(findWait, c.Duration("timeout")))
@@ -67,8 +68,8 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 		defer showProgress(c, master, client.DrillName(v.UUID))()
 		return a.Drill(ctx, volume, q)
 	}
-	var r client.DrillReport
-	err = command(c, drill, v.Name, drillRequest(c), &r, func(w io.Writer) { printDrill(w, &r) })
+	q := client.DrillRequest{AsOf: asOf, IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+	r, err := carryOut(c, drill, v.Name, q, printDrill)
 	if lost, ok := errors.AsType[*client.NoAnswerError](err); ok && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
 		if c.Bool("dry-run") {
 			return errors.New("backup drill: the dry run was interrupted")
@@ -78,12 +79,7 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return drillExit(&r)
-}
-
-func drillRequest(c *cli.Context) client.DrillRequest {
-	asOf, _ := asOfTime(c) // archiveDrill has checked the flag
-	return client.DrillRequest{AsOf: asOf, IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+	return drillExit(r)
 }
 
 func printDrill(w io.Writer, r *client.DrillReport) {

@@ -59,8 +59,9 @@ func backupRemove(c *cli.Context, a *client.Client) error {
 		q.Volume = plan.UUID
 		q.DryRun = false
 	}
-	var r client.RemoveBackupReport
-	return clusterCommand(c, a.RemoveBackup, q, &r, func(w io.Writer) { fmt.Fprintln(w, would(c, "deleted", "would delete"), backupsText(&r)) })
+	return clusterCommand(c, a.RemoveBackup, q, func(w io.Writer, r *client.RemoveBackupReport) {
+		fmt.Fprintln(w, would(c, "deleted", "would delete"), backupsText(r))
+	})
 }
 
 func backupsText(r *client.RemoveBackupReport) string {

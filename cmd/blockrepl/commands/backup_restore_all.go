@@ -52,6 +52,5 @@ func cancelRestores(c *cli.Context, a *client.Client) error {
 		}
 	}
 	q := client.CancelRestoreJobsRequest{IDs: c.Args().Slice(), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
-	var r client.CancelRestoreJobsReport
-	return clusterCommand(c, a.CancelRestoreJobs, q, &r, func(w io.Writer) { restorewatch.PrintCanceled(w, &r, q.DryRun) })
+	return clusterCommand(c, a.CancelRestoreJobs, q, func(w io.Writer, r *client.CancelRestoreJobsReport) { restorewatch.PrintCanceled(w, r, q.DryRun) })
 }

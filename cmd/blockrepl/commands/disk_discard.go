@@ -32,8 +32,7 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(&cli.BoolFlag{Name: "accept-loss", Usage: "delete it although no other image may have its data"}, dryRunFlag()),
 		Action: adminAction(exactly("FILE"), func(c *cli.Context, a *client.Client) error {
-			var f client.FoundImage
-			return clusterCommand(c, a.DiscardImage, client.DiscardRequest{Path: c.Args().First(), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}, &f, func(w io.Writer) {
+			return clusterCommand(c, a.DiscardImage, client.DiscardRequest{Path: c.Args().First(), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}, func(w io.Writer, f *client.FoundImage) {
 				fmt.Fprintf(w, "%s %s, which frees up to %s on %s/%s\n", f.Path, would(c, "is deleted", "would be deleted"), units.BytesInText(f.UsedBytes), f.Server, f.Disk)
 			})
 		}),

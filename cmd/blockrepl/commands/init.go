@@ -53,8 +53,7 @@ func initVolume(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	var r client.InitReport
-	return command(c, withProgress(c, a, a.Init), c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, withProgress(c, a, a.Init), c.Args().First(), q, func(w io.Writer, r *client.InitReport) {
 		if r.Existed {
 			fmt.Fprintf(w, would(c, "%s was empty, and now holds %s\n", "%s is empty, and would hold %s\n"), r.Volume, q.From)
 			return

@@ -193,7 +193,6 @@ func journalDump(c *cli.Context, s journaltool.Source, args []string) (err error
 }
 
 func journalDrop(c *cli.Context, a *client.Client) error {
-	var r client.DropReport
 	request := client.DropRequest{Quarantine: c.Args().Get(1)}
 	drop := a.DropQuarantine
 	if c.Bool("dry-run") {
@@ -201,7 +200,7 @@ func journalDrop(c *cli.Context, a *client.Client) error {
 			return journaltool.PlanDrop(ctx, a, volume, q)
 		}
 	}
-	return command(c, drop, c.Args().First(), request, &r, func(w io.Writer) {
+	return command(c, drop, c.Args().First(), request, func(w io.Writer, r *client.DropReport) {
 		fmt.Fprintf(w, "%s: %s the quarantine %s\n", r.Volume, would(c, "dropped", "would drop"), r.Quarantine)
 	})
 }

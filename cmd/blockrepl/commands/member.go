@@ -94,8 +94,7 @@ EXAMPLES:
 func changeMember(c *cli.Context, a *client.Client, role string) error {
 	request := client.MemberRequest{Server: c.Args().Get(1), Role: role, DryRun: c.Bool("dry-run"), Yes: c.Bool("yes"),
 		AcceptDamage: c.Bool("accept-damage"), AcceptLoss: c.Bool("accept-loss")}
-	var r client.MemberReport
-	err := command(c, a.Member, c.Args().First(), request, &r, func(w io.Writer) {
+	r, err := carryOut(c, a.Member, c.Args().First(), request, func(w io.Writer, r *client.MemberReport) {
 		fmt.Fprintln(w, r.Note)
 		printMembers(w, r.Roster)
 	})

@@ -47,12 +47,11 @@ EXIT STATUS:
 }
 
 func exclude(c *cli.Context, a *client.Client) error {
-	var r client.ForgetReport
 	request := client.ForgetRequest{Server: c.Args().Get(1), NoMajority: c.Bool("no-majority"), Undo: c.Bool("undo"), DryRun: c.Bool("dry-run")}
 	if request.NoMajority && request.Undo {
 		return term.Usagef("--no-majority and --undo exclude each other")
 	}
-	return command(c, a.Forget, c.Args().First(), request, &r, func(w io.Writer) {
+	return command(c, a.Forget, c.Args().First(), request, func(w io.Writer, r *client.ForgetReport) {
 		if request.Undo {
 			fmt.Fprintf(w, "%s %s taken back as soon as it has everything; in sync now: %s\n", request.Server, would(c, "is", "would be"), cmp.Or(strings.Join(r.InSync, " "), "unknown, see status"))
 			return

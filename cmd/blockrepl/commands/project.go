@@ -203,9 +203,8 @@ func projectCreate(c *cli.Context, a *client.Client) error {
 	if q.Patterns == nil {
 		return term.Usagef("project create: name its volumes, as in: blockrepl project create %s --volumes '%[1]s-*'", name)
 	}
-	var r client.ProjectReport
-	return command(c, a.CreateProject, name, q, &r, func(w io.Writer) {
-		printProjectChange(c, w, &r, would(c, "is created", "would be created"))
+	return command(c, a.CreateProject, name, q, func(w io.Writer, r *client.ProjectReport) {
+		printProjectChange(c, w, r, would(c, "is created", "would be created"))
 	})
 }
 
@@ -221,11 +220,10 @@ func projectSet(c *cli.Context, a *client.Client) error {
 	if q.Patterns == nil && q.SizeBytes == nil && q.Volumes == nil && q.Snapshots == nil && q.IOPS == nil && q.BandwidthBytes == nil && q.RetainedBytes == nil && q.ArchivedBytes == nil {
 		return term.Usagef("project set: give what is to change, as in: %v", finding.Run("project set", name, "--quota", "2TiB"))
 	}
-	var r client.ProjectReport
 	return acceptingLoss(c, name, func(accept bool) error {
 		q.AcceptLoss = accept
-		return command(c, a.SetProject, name, q, &r, func(w io.Writer) {
-			printProjectChange(c, w, &r, would(c, "is changed", "would be changed"))
+		return command(c, a.SetProject, name, q, func(w io.Writer, r *client.ProjectReport) {
+			printProjectChange(c, w, r, would(c, "is changed", "would be changed"))
 		})
 	})
 }
@@ -255,8 +253,7 @@ func projectRemove(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	q := client.RemoveProjectRequest{KeepVolumes: c.Bool("keep-volumes"), KeepShares: c.Bool("keep-shares"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
-	var r client.ProjectReport
-	return command(c, a.DeleteProject, name, q, &r, func(w io.Writer) {
+	return command(c, a.DeleteProject, name, q, func(w io.Writer, r *client.ProjectReport) {
 		fmt.Fprintf(w, "project %s %s removed; its id is %s\n", r.Name, would(c, "is", "would be"), r.ID)
 		if len(r.Left) > 0 {
 			fmt.Fprintf(w, "these volumes stay, and belong to no project: %s\n", someOf(r.Left))

@@ -50,8 +50,7 @@ func projectJoin(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	q := client.JoinProjectRequest{ArchivePlace: place, ID: c.String("project-id"), Undo: c.Bool("undo"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
-	var r client.JoinProjectReport
-	return command(c, a.JoinProject, name, q, &r, func(w io.Writer) {
+	return command(c, a.JoinProject, name, q, func(w io.Writer, r *client.JoinProjectReport) {
 		switch ids := strings.Join(r.IDs, ", "); {
 		case q.Undo:
 			fmt.Fprintf(w, "project %s %s the id %s\n", name, would(c, "no longer has", "would no longer have"), ids)

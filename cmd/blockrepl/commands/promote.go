@@ -75,9 +75,8 @@ func promote(c *cli.Context, a *client.Client) error {
 		AcceptLoss:    c.Bool("accept-loss"),
 		AcceptDamage:  c.Bool("accept-damage"),
 	}
-	var r client.PromoteReport
-	err := command(c, a.Promote, volume, request, &r, func(w io.Writer) {
-		showPromote(w, &r, request.DryRun)
+	r, err := carryOut(c, a.Promote, volume, request, func(w io.Writer, r *client.PromoteReport) {
+		showPromote(w, r, request.DryRun)
 		showInSync(w, r.InSync, r.Warning)
 	})
 	if err != nil || r.Allowed {
@@ -88,7 +87,7 @@ func promote(c *cli.Context, a *client.Client) error {
 		code = term.ExitSplitBrain
 	}
 	refused := &client.CommandError{Text: fmt.Sprintf("promote %s on %s: %s", volume, r.Candidate, r.Reason), Code: errorCodes[code], Cause: r.Cause}
-	return &term.Failure{Code: code, Err: refused, Next: retryHint(c, &r)}
+	return &term.Failure{Code: code, Err: refused, Next: retryHint(c, r)}
 }
 
 // retryHint returns the advice after a refused promotion: the promote command with the flags that the server requires,

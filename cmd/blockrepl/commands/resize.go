@@ -87,11 +87,10 @@ func resize(c *cli.Context, a *client.Client) error {
 		}
 		return r, nil
 	}
-	var r client.ResizeReport
 	q := client.ResizeRequest{SizeBytes: int64(size), DryRun: c.Bool("dry-run")}
 	q.IgnoreSpace = c.Bool("ignore-space")
 	q.NoMajority = c.Bool("no-majority")
-	return command(c, grow, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, grow, c.Args().First(), q, func(w io.Writer, r *client.ResizeReport) {
 		defer warnOverpromised(w, r.Overpromised)
 		if c.Bool("dry-run") {
 			fmt.Fprintf(w, "%s would have %s\n", c.Args().First(), size)

@@ -49,8 +49,7 @@ func resolve(c *cli.Context, a *client.Client) error {
 	if keep == "" {
 		return term.Usagef("volume resolve: choose the side to keep with --winner SERVER")
 	}
-	var r client.PromoteReport
-	return command(c, a.Resolve, c.Args().First(), client.ResolveRequest{Keep: keep, DryRun: c.Bool("dry-run"), AcceptLoss: c.Bool("accept-loss"), Disconnect: c.Bool("disconnect")}, &r, func(w io.Writer) {
+	return command(c, a.Resolve, c.Args().First(), client.ResolveRequest{Keep: keep, DryRun: c.Bool("dry-run"), AcceptLoss: c.Bool("accept-loss"), Disconnect: c.Bool("disconnect")}, func(w io.Writer, r *client.PromoteReport) {
 		fmt.Fprintf(w, would(c, "%s keeps the side of %s; the others set theirs aside and follow it\n", "%s would keep the side of %s; the others would set theirs aside\n"), c.Args().First(), keep)
 		showInSync(w, r.InSync, r.Warning)
 	})

@@ -32,9 +32,8 @@ EXIT STATUS:
 		Flags: adminFlags(noMajorityFlag(), dryRunFlag(),
 			&cli.BoolFlag{Name: "accept-loss", Usage: "give up the copies of unreachable and removed volumes on SERVER"}),
 		Action: adminAction(exactly("SERVER"), func(c *cli.Context, a *client.Client) error {
-			var r client.RetireReport
 			q := client.RetireRequest{Server: c.Args().First(), DryRun: c.Bool("dry-run"), NoMajority: c.Bool("no-majority"), AcceptLoss: c.Bool("accept-loss")}
-			return clusterCommand(c, a.Retire, q, &r, func(w io.Writer) {
+			return clusterCommand(c, a.Retire, q, func(w io.Writer, r *client.RetireReport) {
 				fmt.Fprintf(w, "server %s %s\n", r.Server, would(c, "is out of the cluster; stop blockrepl on its host", "would be retired"))
 				warn(w, r.Warning)
 			})

@@ -74,12 +74,11 @@ func verify(c *cli.Context, a *client.Client) error {
 	if c.Bool("all") {
 		return verifyAll(c, a, q)
 	}
-	volume := c.Args().First()
-	var r client.VerifyReport
-	if err := command(c, withProgress(c, a, a.Verify), volume, q, &r, func(w io.Writer) { showScrub(w, &r, q) }); err != nil {
+	r, err := carryOut(c, withProgress(c, a, a.Verify), c.Args().First(), q, func(w io.Writer, r *client.VerifyReport) { showScrub(w, r, q) })
+	if err != nil {
 		return err
 	}
-	return verifyFailure(&r, q)
+	return verifyFailure(r, q)
 }
 
 // verifyAll scrubs every volume, and continues past a volume that fails. Damage takes precedence over other failures in

@@ -76,25 +76,24 @@ func set(c *cli.Context, a *client.Client) error {
 	warn(c.App.ErrWriter, in.Warnings...)
 	var request client.VolumeResource
 	option.Fill(&request, in.Values)
-	var r client.SetReport
-	err = acceptingLoss(c, c.Args().First(), func(accept bool) error {
+	return acceptingLoss(c, c.Args().First(), func(accept bool) error {
 		patch := func(ctx context.Context, volume string, q client.VolumeResource) (client.SetReport, error) {
 			v, err := a.PatchVolume(ctx, volume, q, client.ChangeFlags{DryRun: c.Bool("dry-run"), AcceptLoss: accept})
 			return v.Options(), err
 		}
-		return command(c, patch, c.Args().First(), request, &r, func(w io.Writer) {
-			text := notableOptions(&r, option.Keep).With(in.Values).String()
+		r, err := carryOut(c, patch, c.Args().First(), request, func(w io.Writer, r *client.SetReport) {
+			text := notableOptions(r, option.Keep).With(in.Values).String()
 			fmt.Fprintf(w, "%s%s %s\n", r.Volume, would(c, ":", " would have:"), text)
 			term.PrintLines(w, r.Members)
 			if r.Loss != "" {
 				fmt.Fprintf(w, "%s: this %s %s\n", r.Volume, would(c, "deletes", "would delete"), r.Loss)
 			}
 		})
+		if err == nil && (request.Tags != nil || request.Apart != nil || request.HealAfterSeconds != nil) {
+			warnUnhealable(c, a, r)
+		}
+		return err
 	})
-	if err == nil && (request.Tags != nil || request.Apart != nil || request.HealAfterSeconds != nil) {
-		warnUnhealable(c, a, &r)
-	}
-	return err
 }
 
 // warnUnhealable warns if a volume's new options leave no server to heal it. They are not refused, because the

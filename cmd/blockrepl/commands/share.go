@@ -170,8 +170,7 @@ func shareCreate(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return term.Usagef("share create: %w", err)
 	}
-	var r client.ShareReport
-	return command(c, a.CreateShare, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, a.CreateShare, c.Args().First(), q, func(w io.Writer, r *client.ShareReport) {
 		switch {
 		case r.Already:
 			fmt.Fprintf(w, "share %s exists already: %s\n", r.Volume, shareFact(&r.ShareStatus))
@@ -195,8 +194,7 @@ func shareSet(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return term.Usagef("share set: %w", err)
 	}
-	var r client.ShareReport
-	return command(c, a.SetShare, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, a.SetShare, c.Args().First(), q, func(w io.Writer, r *client.ShareReport) {
 		verb := would(c, "is changed", "would be changed")
 		if r.Already {
 			verb = "is unchanged"
@@ -208,8 +206,7 @@ func shareSet(c *cli.Context, a *client.Client) error {
 
 func shareMove(c *cli.Context, a *client.Client) error {
 	q := client.MoveShareRequest{To: c.Args().Get(1), DryRun: c.Bool("dry-run")}
-	var r client.ShareReport
-	return command(c, a.MoveShare, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, a.MoveShare, c.Args().First(), q, func(w io.Writer, r *client.ShareReport) {
 		if r.Already {
 			fmt.Fprintf(w, "gateway %s serves share %s already\n", r.Gateway, r.Volume)
 		} else {
@@ -220,8 +217,7 @@ func shareMove(c *cli.Context, a *client.Client) error {
 
 func shareRemove(c *cli.Context, a *client.Client) error {
 	q := client.RemoveShareRequest{Disconnect: c.Bool("disconnect"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
-	var r client.ShareReport
-	return command(c, a.DeleteShare, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, a.DeleteShare, c.Args().First(), q, func(w io.Writer, r *client.ShareReport) {
 		fmt.Fprintf(w, "share %s (%s) %s removed; the volume keeps its data\n", r.Volume, sharetext.Summary(&r.Share), would(c, "is", "would be"))
 		if !q.DryRun && !sharespec.IsForNodes(&r.Share) { // the CSI driver creates such a share by itself
 			fmt.Fprintln(w, sharetext.Removed(&r.ShareStatus).Text)

@@ -51,8 +51,7 @@ EXAMPLES:
 
 func shareStop(c *cli.Context, a *client.Client) error {
 	q := client.StopShareRequest{Disconnect: c.Bool("disconnect"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
-	var r client.ShareReport
-	return command(c, a.StopShare, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, a.StopShare, c.Args().First(), q, func(w io.Writer, r *client.ShareReport) {
 		verb := would(c, "is stopped", "would be stopped")
 		if r.Already {
 			verb = "is stopped already"
@@ -63,8 +62,7 @@ func shareStop(c *cli.Context, a *client.Client) error {
 
 func shareStart(c *cli.Context, a *client.Client) error {
 	q := client.StartShareRequest{ClientsStopped: c.Bool("clients-stopped"), NoWait: c.Bool("no-wait"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
-	var r client.ShareReport
-	return command(c, a.StartShare, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, a.StartShare, c.Args().First(), q, func(w io.Writer, r *client.ShareReport) {
 		switch {
 		case r.Already:
 			fmt.Fprintf(w, "share %s is started already: %s\n", r.Volume, shareFact(&r.ShareStatus))

@@ -164,8 +164,7 @@ func changeSnapshot(c *cli.Context, a *client.Client, volumes []string, q client
 	if len(volumes) > 1 {
 		return changeGroup(c, a, volumes, q)
 	}
-	var r client.SnapshotReport
-	return command(c, a.Snapshot, volumes[0], q, &r, func(w io.Writer) { printChange(c, w, volumes[0], &q, &r) })
+	return command(c, a.Snapshot, volumes[0], q, func(w io.Writer, r *client.SnapshotReport) { printChange(c, w, volumes[0], &q, r) })
 }
 
 func printChange(c *cli.Context, w io.Writer, volume string, q *client.SnapshotRequest, r *client.SnapshotReport) {
@@ -190,8 +189,7 @@ func printChange(c *cli.Context, w io.Writer, volume string, q *client.SnapshotR
 
 func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.SnapshotRequest) error {
 	group := client.GroupSnapshotRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, AsPlatform: q.AsPlatform, Hold: q.Hold, DryRun: q.DryRun}
-	var r client.GroupSnapshotReport
-	return clusterCommand(c, a.GroupSnapshot, group, &r, func(w io.Writer) {
+	return clusterCommand(c, a.GroupSnapshot, group, func(w io.Writer, r *client.GroupSnapshotReport) {
 		var changed []string
 		for _, b := range r.Snapshots {
 			changed = append(changed, b.Volume)

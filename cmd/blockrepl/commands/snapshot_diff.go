@@ -49,12 +49,6 @@ func snapshotDiff(c *cli.Context, a *client.Client) error {
 	if to == volume && !strings.Contains(c.Args().Get(1), "@") { // as in zfs, the volume stands for its present state
 		to = ""
 	}
-	return diff(c, a, volume, from, to)
-}
-
-// diff prints the ranges of a volume that were written between from and to, each a snapshot or a time. An empty to
-// means now.
-func diff(c *cli.Context, a *client.Client, volume, from, to string) (err error) {
 	var q client.DiffRequest
 	if q.From, err = localMoment(from); err != nil {
 		return err
@@ -62,8 +56,7 @@ func diff(c *cli.Context, a *client.Client, volume, from, to string) (err error)
 	if q.To, err = localMoment(to); err != nil {
 		return err
 	}
-	var r client.DiffReport
-	return command(c, a.Diff, volume, q, &r, func(w io.Writer) { printDiff(w, &r) })
+	return command(c, a.Diff, volume, q, printDiff)
 }
 
 func printDiff(w io.Writer, r *client.DiffReport) {

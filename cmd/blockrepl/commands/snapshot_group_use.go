@@ -48,7 +48,7 @@ func (g *groupUse[Report]) perform(c *cli.Context) error {
 		}
 	}
 	change := func(ctx context.Context, plans []Report) ([]Report, error) { return g.change(ctx, c, plans) }
-	return clusterCommand(c, change, plans, new([]Report), func(io.Writer) {})
+	return clusterCommand(c, change, plans, func(io.Writer, *[]Report) {})
 }
 
 // check returns the reports of all dry runs. Only the snapshots of one group have exactly the same time.

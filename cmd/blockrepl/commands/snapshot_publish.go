@@ -44,9 +44,8 @@ EXAMPLES:
 			if c.IsSet("project") && len(q.Projects) == 0 { // a script's unset variable must not publish to everybody
 				return term.Usagef("snapshot publish: --project is empty; name a project, or leave the flag out")
 			}
-			var r team.Template
-			return command(c, team.Publish.Via(a), volumes[0], q, &r, func(w io.Writer) {
-				fmt.Fprintf(w, would(c, "%s@%s is held, and published to %s\n", "%s@%s would be held, and published to %s\n"), r.Volume, r.Snapshot, audienceOf(r))
+			return command(c, team.Publish.Via(a), volumes[0], q, func(w io.Writer, r *team.Template) {
+				fmt.Fprintf(w, would(c, "%s@%s is held, and published to %s\n", "%s@%s would be held, and published to %s\n"), r.Volume, r.Snapshot, audienceOf(*r))
 			})
 		}),
 	}
@@ -65,8 +64,7 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(dryRunFlag()),
 		Action: snapshotAction(1, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
-			var r team.Template
-			return command(c, team.Unpublish.Via(a), volumes[0], team.UnpublishRequest{Snapshot: name, DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
+			return command(c, team.Unpublish.Via(a), volumes[0], team.UnpublishRequest{Snapshot: name, DryRun: c.Bool("dry-run")}, func(w io.Writer, r *team.Template) {
 				fmt.Fprintf(w, would(c, "%s@%s is withdrawn, and stays held\n", "%s@%s would be withdrawn, and stay held\n"), r.Volume, r.Snapshot)
 			})
 		}),

@@ -74,9 +74,8 @@ func rollback(c *cli.Context, a *client.Client, volumes []string, to string) err
 		return rollbackGroup(c, a, volumes, q)
 	}
 	volume := volumes[0]
-	var r client.RollbackReport
 	if c.Bool("dry-run") {
-		return command(c, a.Rollback, volume, q, &r, func(w io.Writer) { fmt.Fprintln(w, wouldChange(&r)) })
+		return command(c, a.Rollback, volume, q, func(w io.Writer, r *client.RollbackReport) { fmt.Fprintln(w, wouldChange(r)) })
 	}
 	if !c.Bool("yes") {
 		ask := func(r *client.RollbackReport) error {
@@ -88,13 +87,13 @@ func rollback(c *cli.Context, a *client.Client, volumes []string, to string) err
 		}
 	}
 	q.DryRun = false
-	err = command(c, withProgress(c, a, a.Rollback), volume, q, &r, func(w io.Writer) {
+	r, err := carryOut(c, withProgress(c, a, a.Rollback), volume, q, func(w io.Writer, r *client.RollbackReport) {
 		if r.Done {
-			fmt.Fprintln(w, rolledBack(volume, &r))
+			fmt.Fprintln(w, rolledBack(volume, r))
 		}
 	})
 	if err == nil && !r.Done {
-		return stalledRollback(volume, &r)
+		return stalledRollback(volume, r)
 	}
 	return err
 }

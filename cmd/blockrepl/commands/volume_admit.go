@@ -40,8 +40,7 @@ EXIT STATUS:
 
 func volumeAdmit(c *cli.Context, a *client.Client) error {
 	q := client.AdmitRequest{Client: c.Args().Get(1), DryRun: c.Bool("dry-run")}
-	var r client.AdmitReport
-	return command(c, a.Admit, c.Args().First(), q, &r, func(w io.Writer) {
+	return command(c, a.Admit, c.Args().First(), q, func(w io.Writer, r *client.AdmitReport) {
 		if !r.WasBarred {
 			fmt.Fprintf(w, "client %s is not barred from %s\n", q.Client, r.Volume)
 			return

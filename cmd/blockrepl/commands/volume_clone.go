@@ -91,9 +91,8 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 		return a.Clone(ctx, g.volumes[i], q, progress)
 	}
 	if len(requests) == 1 {
-		var r client.CloneReport
 		only := func(ctx context.Context, dryRun bool) (client.CloneReport, error) { return clone(ctx, a, 0, dryRun) }
-		err := clusterCommand(c, only, c.Bool("dry-run"), &r, func(w io.Writer) { g.show(w, &r, c.Bool("dry-run")) })
+		err := clusterCommand(c, only, c.Bool("dry-run"), func(w io.Writer, r *client.CloneReport) { g.show(w, r, c.Bool("dry-run")) })
 		return explainPartial(err, requests[0].To)
 	}
 	g.run = func(ctx context.Context, i int, plan *client.CloneReport) (client.CloneReport, error) {

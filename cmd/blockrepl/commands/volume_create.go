@@ -59,8 +59,7 @@ func volumeCreate(c *cli.Context, a *client.Client) error {
 	q := client.CreateRequest{SizeBytes: int64(size), DryRun: c.Bool("dry-run")}
 	q.IgnoreSpace, q.NoMajority = c.Bool("ignore-space"), c.Bool("no-majority")
 	option.Fill(&q, values)
-	var r client.CreateReport
-	return command(c, a.Create, name, q, &r, func(w io.Writer) {
+	return command(c, a.Create, name, q, func(w io.Writer, r *client.CreateReport) {
 		on := strings.Join(slices.Concat(r.Servers, r.Async), " ")
 		if len(q.Witnesses) == 0 && len(r.Witnesses) > 0 {
 			on += " and a witness on " + strings.Join(r.Witnesses, " ")

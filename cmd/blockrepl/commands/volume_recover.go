@@ -63,9 +63,8 @@ func volumeRecover(c *cli.Context, a *client.Client) error {
 	if c.Bool("all") {
 		return recoverAll(c, a, q)
 	}
-	var r client.RecoverReport
-	return clusterCommand(c, a.Recover, q, &r, func(w io.Writer) {
-		printRecovered(c, w, &r)
+	return clusterCommand(c, a.Recover, q, func(w io.Writer, r *client.RecoverReport) {
+		printRecovered(c, w, r)
 		fmt.Fprintln(w, afterRecovery)
 	})
 }

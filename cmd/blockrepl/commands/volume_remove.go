@@ -55,10 +55,9 @@ func volumeRemove(c *cli.Context, a *client.Client) error {
 	q := client.RemoveRequest{Copy: c.String("copy") != "", DryRun: c.Bool("dry-run"),
 		Disconnect: c.Bool("disconnect"), NoMajority: c.Bool("no-majority"), AcceptLoss: c.Bool("accept-loss"), AsPlatform: c.Bool("as-platform")}
 	is := would(c, "is", "would be")
-	var r client.RemoveReport
 	if server := c.String("copy"); server != "" {
 		a.Server = server
-		return command(c, a.Remove, name, q, &r, func(w io.Writer) {
+		return command(c, a.Remove, name, q, func(w io.Writer, r *client.RemoveReport) {
 			fmt.Fprintf(w, "the copy of %s on server %s %s removed\n", name, server, is)
 		})
 	}
@@ -69,7 +68,7 @@ func volumeRemove(c *cli.Context, a *client.Client) error {
 	if err := confirm(c, fmt.Sprintf("This %s %s. Type its name to continue:", what, name), name); err != nil {
 		return err
 	}
-	show := func(w io.Writer) {
+	show := func(w io.Writer, r *client.RemoveReport) {
 		if strings.Contains(name, "~") && r.KeptSeconds == 0 {
 			fmt.Fprintf(w, "%s %s deleted for good\n", name, is)
 			return
@@ -85,6 +84,6 @@ func volumeRemove(c *cli.Context, a *client.Client) error {
 	}
 	return acceptingLoss(c, name, func(accept bool) error {
 		q.AcceptLoss = accept
-		return command(c, a.Remove, name, q, &r, show)
+		return command(c, a.Remove, name, q, show)
 	})
 }

@@ -36,8 +36,7 @@ EXAMPLES:
 			if err := checkNewVolume(to); err != nil {
 				return term.Usagef("volume rename: %w", err)
 			}
-			var r client.RenameReport
-			return command(c, a.Rename, name, client.RenameRequest{To: to, KeepShares: c.Bool("keep-shares"), DryRun: c.Bool("dry-run"), NoMajority: c.Bool("no-majority")}, &r, func(w io.Writer) {
+			return command(c, a.Rename, name, client.RenameRequest{To: to, KeepShares: c.Bool("keep-shares"), DryRun: c.Bool("dry-run"), NoMajority: c.Bool("no-majority")}, func(w io.Writer, r *client.RenameReport) {
 				fmt.Fprintf(w, would(c, "%s is called %s now", "%s would be called %s"), name, to)
 				if slices.Contains(r.OldNames, name) {
 					fmt.Fprintf(w, "; its clients can continue using %s until they detach", name)

@@ -29,8 +29,7 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(noMajorityFlag(), dryRunFlag()),
 		Action: adminAction(oneVolume, func(c *cli.Context, a *client.Client) error {
-			var r client.RestoreReport
-			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{DryRun: c.Bool("dry-run"), NoMajority: c.Bool("no-majority")}, &r, func(w io.Writer) {
+			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{DryRun: c.Bool("dry-run"), NoMajority: c.Bool("no-majority")}, func(w io.Writer, r *client.RestoreReport) {
 				defer warnOverpromised(w, r.Warning)
 				if c.Bool("dry-run") {
 					fmt.Fprintf(w, "%s would be back\n", r.Volume)
