@@ -139,6 +139,11 @@ func withTimeout(flags []cli.Flag, d time.Duration) []cli.Flag {
 	return flags
 }
 
+// without removes the named flags, for a command that cannot obey them.
+func without(flags []cli.Flag, names ...string) []cli.Flag {
+	return slices.DeleteFunc(flags, func(f cli.Flag) bool { return slices.Contains(names, f.Names()[0]) })
+}
+
 // asFailure is like term.AsFailure, but also translates the errors of package client.
 func asFailure(err error) *term.Failure {
 	if f, ok := errors.AsType[*term.Failure](err); ok {

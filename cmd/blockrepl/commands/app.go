@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -94,7 +95,11 @@ func Run(ctx context.Context, args []string, env Env) int {
 	case cmdline.ShowHelp(env.Stdout, app, in.words):
 		return term.ExitOK
 	}
-	return in.report(app.RunContext(ctx, append([]string{app.Name}, in.ordered()...)))
+	err := app.RunContext(ctx, append([]string{app.Name}, in.ordered()...))
+	if slices.Equal(in.path, []string{"serve"}) {
+		err = serveFailure(err)
+	}
+	return in.report(err)
 }
 
 // cutLast removes word from the end of words, and reports whether it was there.
@@ -159,9 +164,5 @@ func usageError(c *cli.Context, err error, _ bool) error {
 	if option, unknown := strings.CutPrefix(err.Error(), "flag provided but not defined: -"); unknown && len(option) > 1 {
 		err = errors.New("flag provided but not defined: --" + option) // package flag drops a dash
 	}
-	err = term.Usagef("%w%s; see `%s --help`", err, guessOption(l), name)
-	if name == "blockrepl serve" {
-		return serveFailure(err)
-	}
-	return err
+	return term.Usagef("%w%s; see `%s --help`", err, guessOption(l), name)
 }

@@ -30,7 +30,6 @@ func init() {
 }
 
 func dockerServeCommand() *cli.Command {
-	flags := slices.DeleteFunc(adminFlags(), func(f cli.Flag) bool { return slices.Contains([]string{"json", "timeout", "server"}, f.Names()[0]) })
 	return &cli.Command{
 		Name:      "serve",
 		Usage:     "run the plugin",
@@ -47,7 +46,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 ended by a signal   1 an error   2 wrong usage`,
-		Flags: append(flags, dockerNBDFlag(),
+		Flags: append(without(adminFlags(), "json", "timeout", "server"), dockerNBDFlag(),
 			&cli.StringFlag{Name: "socket", Value: "/run/docker/plugins/blockrepl.sock", EnvVars: config.Env("DOCKER_SOCKET"),
 				Usage: "listen on `PATH`; Docker names the driver after this socket's file"},
 			&cli.StringFlag{Name: "state-dir", Value: "/var/lib/blockrepl-docker", EnvVars: config.Env("DOCKER_STATE"),

@@ -26,11 +26,7 @@ func checkFlags(c *cli.Context) error {
 		case slices.Contains(overridable, f.Names()[0]):
 			warn(c.App.ErrWriter, err.Error())
 		default:
-			err = term.Usagef("%s: %w", commandName(c), err)
-			if commandName(c) == "serve" {
-				return serveFailure(err)
-			}
-			return err
+			return term.Usagef("%s: %w", commandName(c), err)
 		}
 	}
 	return nil

@@ -92,8 +92,8 @@ it to keep a quarantine before you drop it.
 
 EXAMPLES:
    blockrepl journal dump vol0 --quarantine 20261128T144007.204-8 -o lost.records` + journalExits,
-		Flags: withTimeout(withoutJSON(adminFlags(quarantineFlag(),
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "-", Usage: "`FILE` to make; it must not exist"})), 24*time.Hour),
+		Flags: withTimeout(without(adminFlags(quarantineFlag(),
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "-", Usage: "`FILE` to make; it must not exist"}), "json"), 24*time.Hour),
 		Action: journalAction(recordRange, journalDump),
 	}
 }
@@ -115,10 +115,6 @@ EXIT STATUS:
 		Flags:  adminFlags(dryRunFlag()),
 		Action: adminAction(exactly("VOLUME", "QUARANTINE"), journalDrop),
 	}
-}
-
-func withoutJSON(flags []cli.Flag) []cli.Flag {
-	return slices.DeleteFunc(flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "json") })
 }
 
 // showLast is how many of the newest records `journal show` prints when no range is given.

@@ -38,8 +38,6 @@ volumes, and a server that lacks space deletes the oldest history and removed vo
 --max-archived bounds the project's backups, including those of removed volumes. Beyond it, the
 project's new writes are not backed up. By default there is no such bound.`
 
-var oneProject = exactly("PROJECT")
-
 func init() {
 	register("project", 10, projectCreateCommand)
 	register("project", 40, projectSetCommand)
@@ -67,7 +65,7 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(append(projectFlags(),
 			&cli.StringFlag{Name: "project-id", Usage: "take the `ID` of an earlier project, and so its removed volumes and backups"})...),
-		Action: adminAction(oneProject, projectCreate),
+		Action: projectAction(projectCreate),
 	}
 }
 
@@ -90,7 +88,7 @@ EXAMPLES:
    blockrepl project set shop --max-iops off
 ` + volumeExits,
 		Flags:  adminFlags(append(projectFlags(), keepSharesFlag(), acceptLossFlag("history or removed volumes"))...),
-		Action: adminAction(oneProject, projectSet),
+		Action: projectAction(projectSet),
 	}
 }
 
@@ -109,7 +107,7 @@ EXAMPLES:
    blockrepl project remove shop
 ` + volumeExits,
 		Flags:  adminFlags(&cli.BoolFlag{Name: "keep-volumes", Usage: "continue although the project has volumes; they stay"}, keepSharesFlag(), noMajorityFlag(), dryRunFlag()),
-		Action: adminAction(oneProject, projectRemove),
+		Action: projectAction(projectRemove),
 	}
 }
 
@@ -183,19 +181,18 @@ func projectRequest(c *cli.Context) (q client.ProjectRequest, err error) {
 	return q, nil
 }
 
-func projectName(c *cli.Context) (string, error) {
-	name := c.Args().First()
-	if !client.ValidName(name) {
-		return "", term.Usagef("project %s: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", c.Command.Name, name)
-	}
-	return name, nil
+// projectAction is adminAction for a command whose only argument is the name of a project.
+func projectAction(do func(c *cli.Context, a *client.Client, name string) error) cli.ActionFunc {
+	return adminAction(exactly("PROJECT"), func(c *cli.Context, a *client.Client) error {
+		name := c.Args().First()
+		if !client.ValidName(name) {
+			return term.Usagef("project %s: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", c.Command.Name, name)
+		}
+		return do(c, a, name)
+	})
 }
 
-func projectCreate(c *cli.Context, a *client.Client) error {
-	name, err := projectName(c)
-	if err != nil {
-		return err
-	}
+func projectCreate(c *cli.Context, a *client.Client, name string) error {
 	q, err := projectRequest(c)
 	if err != nil {
 		return err
@@ -208,11 +205,7 @@ func projectCreate(c *cli.Context, a *client.Client) error {
 	})
 }
 
-func projectSet(c *cli.Context, a *client.Client) error {
-	name, err := projectName(c)
-	if err != nil {
-		return err
-	}
+func projectSet(c *cli.Context, a *client.Client, name string) error {
 	q, err := projectRequest(c)
 	if err != nil {
 		return err
@@ -247,11 +240,7 @@ func printProjectChange(c *cli.Context, w io.Writer, r *client.ProjectReport, ve
 	warn(w, concern.OfProject(&r.Project).Reason())
 }
 
-func projectRemove(c *cli.Context, a *client.Client) error {
-	name, err := projectName(c)
-	if err != nil {
-		return err
-	}
+func projectRemove(c *cli.Context, a *client.Client, name string) error {
 	q := client.RemoveProjectRequest{KeepVolumes: c.Bool("keep-volumes"), KeepShares: c.Bool("keep-shares"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
 	return command(c, a.DeleteProject, name, q, func(w io.Writer, r *client.ProjectReport) {
 		fmt.Fprintf(w, "project %s %s removed; its id is %s\n", r.Name, would(c, "is", "would be"), r.ID)

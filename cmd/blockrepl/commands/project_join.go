@@ -36,15 +36,11 @@ EXAMPLES:
 			&cli.StringFlag{Name: "project-id", Usage: "the other `ID`, if the project has another name there, or several namesakes"},
 			&cli.BoolFlag{Name: "undo", Usage: "take the further ids away again, or only that of --project-id"},
 			noMajorityFlag(), dryRunFlag())...), 10*time.Minute),
-		Action: adminAction(oneProject, projectJoin),
+		Action: projectAction(projectJoin),
 	}
 }
 
-func projectJoin(c *cli.Context, a *client.Client) error {
-	name, err := projectName(c)
-	if err != nil {
-		return err
-	}
+func projectJoin(c *cli.Context, a *client.Client, name string) error {
 	place, err := archiveOf(c)
 	if err != nil {
 		return err

@@ -55,7 +55,7 @@ EXAMPLES:
 EXIT STATUS:
    0 shown   1 an error, or no such project   2 wrong usage   6 the server does not answer`,
 		Flags:  adminFlags(),
-		Action: queryAction(oneProject, projectShow),
+		Action: projectAction(projectShow),
 	}
 }
 
@@ -73,12 +73,8 @@ func projectList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	})
 }
 
-func projectShow(ctx context.Context, c *cli.Context, a *client.Client) error {
-	name, err := projectName(c)
-	if err != nil {
-		return err
-	}
-	p, err := a.Project(ctx, name)
+func projectShow(c *cli.Context, a *client.Client, name string) error {
+	p, err := askOnce(c, a.Project, name)
 	if err != nil {
 		return err
 	}

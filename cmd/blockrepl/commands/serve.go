@@ -4,7 +4,6 @@ import (
 	"errors"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cmdline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
 	"github.com/urfave/cli/v2"
@@ -59,14 +58,11 @@ EXIT STATUS:
 		Flags: append(config.Flags(),
 			&cli.BoolFlag{Name: "no-handover", EnvVars: config.Env("NO_HANDOVER"), Usage: "keep mastership at SIGTERM"},
 			&cli.BoolFlag{Name: "supervised", EnvVars: config.Env("SUPERVISED"), Usage: "ignore SIGTERM, and stop in the same way when standard input ends"}),
-		Action: func(c *cli.Context) error { return serveFailure(serve(c)) },
+		Action: localAction(noArguments, serve),
 	}
 }
 
 func serve(c *cli.Context) error {
-	if err := cmdline.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
-	}
 	o := daemon.Options{
 		Load:     func() (*config.Config, error) { return config.Load(c) },
 		Log:      c.App.ErrWriter,

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
@@ -33,7 +32,6 @@ func init() {
 }
 
 func shareServeCommand() *cli.Command {
-	flags := slices.DeleteFunc(adminFlags(), func(f cli.Flag) bool { return slices.Contains([]string{"json", "timeout", "server"}, f.Names()[0]) })
 	return &cli.Command{
 		Name:      "serve",
 		Usage:     "offer this host as a gateway for shares",
@@ -53,7 +51,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 ended by a signal   1 an error   2 wrong usage   3 a gateway runs on this host already`,
-		Flags: append(flags,
+		Flags: append(without(adminFlags(), "json", "timeout", "server"),
 			&cli.StringFlag{Name: "nbd", EnvVars: config.Env("SHARES_NBD"),
 				Usage: "open volumes at `ADDR`, host:port or unix:/path (default: the config's, else " + string(localNBD) + ")"},
 			&cli.StringFlag{Name: "gateway-name", EnvVars: config.Env("SHARES_GATEWAY_NAME"), Usage: "call this gateway `NAME` (default: the id of its server)"},

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -27,7 +26,6 @@ func init() {
 }
 
 func webCommand() *cli.Command {
-	flags := slices.DeleteFunc(adminFlags(), func(f cli.Flag) bool { return slices.Contains([]string{"json", "server"}, f.Names()[0]) })
 	return &cli.Command{
 		Name:      "web",
 		Usage:     "show the cluster in a browser, with buttons for your role",
@@ -51,7 +49,7 @@ EXAMPLES:
 EXIT STATUS:
    0 ended by a signal   1 an error   2 wrong usage, or the certificate has expired
    3 the server refuses the certificate   6 the server does not answer`,
-		Flags:  append(flags, &cli.IntFlag{Name: "local-port", Usage: "serve the page at `PORT` of 127.0.0.1", DefaultText: "a free port"}),
+		Flags:  append(without(adminFlags(), "json", "server"), &cli.IntFlag{Name: "local-port", Usage: "serve the page at `PORT` of 127.0.0.1", DefaultText: "a free port"}),
 		Action: adminAction(noArguments, serveWeb),
 	}
 }
