@@ -85,6 +85,15 @@ func output(c *cli.Context, report any, show func(io.Writer)) error {
 	return nil
 }
 
+// unhealthyIf ends a command with ExitUnhealthy if trouble is set. It prints nothing, because the command's output has
+// named the trouble.
+func unhealthyIf(trouble bool) error {
+	if trouble {
+		return term.QuietExit(term.ExitUnhealthy)
+	}
+	return nil
+}
+
 // warn prints each text that is not empty as a warning.
 func warn(w io.Writer, texts ...string) {
 	for _, text := range texts {

@@ -100,10 +100,8 @@ func showAudit(c *cli.Context, a *client.Client) error {
 		return err
 	case c.Bool("watch"):
 		return r.watch(ctx)
-	case r.warned:
-		return term.QuietExit(term.ExitUnhealthy)
 	}
-	return nil
+	return unhealthyIf(r.warned)
 }
 
 // refusedPollsMax is how many polls in a row a server may refuse before a watch ends. A server that restarts refuses

@@ -195,13 +195,8 @@ EXIT STATUS:
 			if err != nil {
 				return err
 			}
-			if err := output(c, s, func(w io.Writer) { printArchiveSetting(w, &s) }); err != nil {
-				return err
-			}
-			if s.Incomplete != "" || slices.ContainsFunc(s.Notes, func(n client.ArchiveNote) bool { return n.Serious }) {
-				return term.QuietExit(term.ExitUnhealthy)
-			}
-			return nil
+			serious := s.Incomplete != "" || slices.ContainsFunc(s.Notes, func(n client.ArchiveNote) bool { return n.Serious })
+			return cmp.Or(output(c, s, func(w io.Writer) { printArchiveSetting(w, &s) }), unhealthyIf(serious))
 		}),
 	}
 }

@@ -177,10 +177,7 @@ func backupPrune(c *cli.Context) error {
 			failed = cmp.Or(failed, result.Err)
 		}
 	}
-	if err := output(c, r, func(w io.Writer) { printPruned(c, w, r) }); err != nil {
-		return err
-	}
-	return pruneExit(c, failed, suspect)
+	return cmp.Or(output(c, r, func(w io.Writer) { printPruned(c, w, r) }), pruneExit(c, failed, suspect))
 }
 
 // pruneExit returns the command's error. failed is the first error of the store or of a lock, and suspect is damage.

@@ -230,10 +230,7 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 	for _, n := range cluster.ArchiveNotes {
 		warn(c.App.ErrWriter, n.Reason+"; "+n.Next)
 	}
-	if err == nil && late {
-		return term.QuietExit(term.ExitUnhealthy)
-	}
-	return err
+	return cmp.Or(err, unhealthyIf(late))
 }
 
 // proofLines says when subject was last proven equal to its volume, and which moments may be wrong.

@@ -3,6 +3,7 @@ package commands
 import (
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
@@ -186,22 +187,20 @@ func checkedOf(cfg *config.Config) checked {
 }
 
 func printChecked(c *cli.Context, list []checked) error {
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, map[string]any{"configurations": list})
-	}
-	for _, r := range list {
-		good := fmt.Sprintf("cluster %s, server %s, %s, %s", r.Cluster, r.Server, term.Count(uint64(r.Servers), "server"), term.Count(uint64(r.Volumes), "volume"))
-		if r.VolumesHere < r.Volumes {
-			good += fmt.Sprintf(", %d of them here", r.VolumesHere)
-		}
-		for _, part := range []struct {
-			kind  string
-			texts []string
-		}{{"good", []string{good}}, {"soon", r.Soon}, {"access", r.Access}, {"disk", r.Disk}, {"note", r.Notes}} {
-			for _, text := range part.texts {
-				fmt.Fprintf(c.App.Writer, "%s: %s: %s\n", r.Source, part.kind, text)
+	return output(c, map[string]any{"configurations": list}, func(w io.Writer) {
+		for _, r := range list {
+			good := fmt.Sprintf("cluster %s, server %s, %s, %s", r.Cluster, r.Server, term.Count(uint64(r.Servers), "server"), term.Count(uint64(r.Volumes), "volume"))
+			if r.VolumesHere < r.Volumes {
+				good += fmt.Sprintf(", %d of them here", r.VolumesHere)
+			}
+			for _, part := range []struct {
+				kind  string
+				texts []string
+			}{{"good", []string{good}}, {"soon", r.Soon}, {"access", r.Access}, {"disk", r.Disk}, {"note", r.Notes}} {
+				for _, text := range part.texts {
+					fmt.Fprintf(w, "%s: %s: %s\n", r.Source, part.kind, text)
+				}
 			}
 		}
-	}
-	return nil
+	})
 }

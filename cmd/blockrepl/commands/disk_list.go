@@ -99,17 +99,15 @@ func diskList(ctx context.Context, c *cli.Context, a *client.Client) error {
 			out.Disks = append(out.Disks, diskLine{st.Servers[i].Server, d})
 		}
 	}
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, out)
-	}
-	if !isOperator {
-		printDisks(c.App.Writer, st.Servers, out.Capacity)
-	}
-	if isOperator || c.IsSet("for") || q.Copies != 0 || len(q.Tags) > 0 || q.Apart != "" {
-		fmt.Fprintf(c.App.Writer, "with these options, %s, and %s fit in all\n", capacity.OfferText(out.Offer), capacity.AtMost(out.Offer.AvailableBytes))
-	}
-	printFound(c.App.Writer, foundImages(st.Servers))
-	return nil
+	return output(c, out, func(w io.Writer) {
+		if !isOperator {
+			printDisks(w, st.Servers, out.Capacity)
+		}
+		if isOperator || c.IsSet("for") || q.Copies != 0 || len(q.Tags) > 0 || q.Apart != "" {
+			fmt.Fprintf(w, "with these options, %s, and %s fit in all\n", capacity.OfferText(out.Offer), capacity.AtMost(out.Offer.AvailableBytes))
+		}
+		printFound(w, foundImages(st.Servers))
+	})
 }
 
 func printDisks(w io.Writer, servers []client.ServerStatus, c *client.Capacity) {

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -126,10 +127,7 @@ func journalList(c *cli.Context, s journaltool.Source, _ []string) error {
 		return err
 	}
 	damaged := slices.ContainsFunc(list, func(i client.JournalInfo) bool { return i.Damage != "" })
-	if err := output(c, list, func(w io.Writer) { printInfos(w, list) }); err != nil || !damaged {
-		return err
-	}
-	return term.QuietExit(term.ExitUnhealthy)
+	return cmp.Or(output(c, list, func(w io.Writer) { printInfos(w, list) }), unhealthyIf(damaged))
 }
 
 func journalShow(c *cli.Context, s journaltool.Source, args []string) error {
@@ -169,10 +167,7 @@ func journalVerify(c *cli.Context, s journaltool.Source, args []string) error {
 		damaged = damaged || r.Damaged > 0
 		return printVerify(c.App.Writer, c.Bool("json"), r)
 	})
-	if err == nil && damaged {
-		return term.QuietExit(term.ExitUnhealthy)
-	}
-	return err
+	return cmp.Or(err, unhealthyIf(damaged))
 }
 
 func journalDump(c *cli.Context, s journaltool.Source, args []string) (err error) {

@@ -106,14 +106,12 @@ func writeReport(c *cli.Context) error {
 	if err := errors.Join(r.write(f, name), f.Close()); err != nil {
 		return errors.Join(fmt.Errorf("report: %w", err), os.Remove(path))
 	}
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, map[string]any{"file": path, "missing": append([]string{}, r.missing...)})
-	}
-	for _, text := range r.missing {
-		fmt.Fprintln(c.App.Writer, "missing: "+text)
-	}
-	fmt.Fprintf(c.App.Writer, "wrote %s; it has names and addresses, but no keys and no content of volumes\n", path)
-	return nil
+	return output(c, map[string]any{"file": path, "missing": append([]string{}, r.missing...)}, func(w io.Writer) {
+		for _, text := range r.missing {
+			fmt.Fprintln(w, "missing: "+text)
+		}
+		fmt.Fprintf(w, "wrote %s; it has names and addresses, but no keys and no content of volumes\n", path)
+	})
 }
 
 // serverPlaces holds the paths of a server's configuration file and data directory.

@@ -56,15 +56,13 @@ func serverList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	for i := range list {
 		list[i].Keeps = volumes.RemovedOn(list[i].Server)
 	}
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, map[string]any{"servers": list, "capacity": st.Capacity})
-	}
-	printServers(c.App.Writer, list)
-	printTroubles(c.App.Writer, st.Servers)
-	if space := st.Capacity; space != nil {
-		fmt.Fprintln(c.App.Writer, strings.Join(append(capacitySummary(space), warningTexts(space.Warnings, warningsShown)...), "\n"))
-	}
-	return nil
+	return output(c, map[string]any{"servers": list, "capacity": st.Capacity}, func(w io.Writer) {
+		printServers(w, list)
+		printTroubles(w, st.Servers)
+		if space := st.Capacity; space != nil {
+			fmt.Fprintln(w, strings.Join(append(capacitySummary(space), warningTexts(space.Warnings, warningsShown)...), "\n"))
+		}
+	})
 }
 
 // countMembers returns a row for each server, with its numbers of copies and witnesses. It counts them in the volumes'

@@ -80,10 +80,7 @@ func status(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if err := s.print(c.App.Writer, c.Bool("json")); err != nil {
-		return err
-	}
-	return s.exit()
+	return cmp.Or(s.print(c.App.Writer, c.Bool("json")), s.exit())
 }
 
 // statusResponse is the status of the cluster or of one server, together with the options that select what to print.

@@ -37,11 +37,9 @@ func (s *statusResponse) decisive() finding.List {
 // exit returns nil if the status shows no problem, and otherwise an error that only sets the exit status for the worst
 // problem.
 func (s *statusResponse) exit() error {
-	switch found := s.decisive(); {
-	case found.Reaches(client.SeverityCritical):
+	found := s.decisive()
+	if found.Reaches(client.SeverityCritical) {
 		return term.QuietExit(term.ExitSplitBrain)
-	case found.Reaches(client.SeverityError), concern.NeedsOperator(found) && !s.ignoreArchive:
-		return term.QuietExit(term.ExitUnhealthy)
 	}
-	return nil
+	return unhealthyIf(found.Reaches(client.SeverityError) || concern.NeedsOperator(found) && !s.ignoreArchive)
 }

@@ -62,28 +62,25 @@ func volumeList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if err := sel.checkServer(cluster.Servers); err != nil {
 		return err
 	}
-	w := c.App.Writer
-	if c.Bool("json") {
-		return term.PrintJSON(w, list)
-	}
-	printTroubles(w, cluster.Servers)
-	if note := concern.OfIgnorance(&cluster).Reason(); note != "" {
-		fmt.Fprintln(w, "! "+note)
-	} else if len(list.Volumes) == 0 {
-		fmt.Fprintln(w, sel.noVolumes("no volumes; to make one: "+finding.Run("volume create", "NAME", "SIZE").Text))
-	}
-	terminal := term.IsTerminal(w) // fold only on a terminal, because a script needs every line
-	printVolumes(w, list.Volumes, terminal && sel.mayFold(len(list.Volumes)))
-	if terminal && sel.mayFold(len(list.Removed)) {
-		fmt.Fprintf(w, "%d removed volumes and former copies; --all lists them\n", len(list.Removed))
-	} else {
-		printRemoved(w, list.Removed)
-	}
-	if len(list.Projects) > 0 {
-		fmt.Fprintln(w)
-		printProjects(w, list.Projects, false)
-	}
-	return nil
+	return output(c, list, func(w io.Writer) {
+		printTroubles(w, cluster.Servers)
+		if note := concern.OfIgnorance(&cluster).Reason(); note != "" {
+			fmt.Fprintln(w, "! "+note)
+		} else if len(list.Volumes) == 0 {
+			fmt.Fprintln(w, sel.noVolumes("no volumes; to make one: "+finding.Run("volume create", "NAME", "SIZE").Text))
+		}
+		terminal := term.IsTerminal(w) // fold only on a terminal, because a script needs every line
+		printVolumes(w, list.Volumes, terminal && sel.mayFold(len(list.Volumes)))
+		if terminal && sel.mayFold(len(list.Removed)) {
+			fmt.Fprintf(w, "%d removed volumes and former copies; --all lists them\n", len(list.Removed))
+		} else {
+			printRemoved(w, list.Removed)
+		}
+		if len(list.Projects) > 0 {
+			fmt.Fprintln(w)
+			printProjects(w, list.Projects, false)
+		}
+	})
 }
 
 // printTroubles lists servers with problems, which may explain those of the volumes.

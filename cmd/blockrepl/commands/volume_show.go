@@ -91,11 +91,7 @@ func volumeShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 	v.Snapshots = append(v.Snapshots, slices.DeleteFunc(list.Snapshots, func(b client.Snapshot) bool { return b.Automatic && !c.Bool("all") })...)
 	v.SnapshotsStale = list.Stale
 	maps.Copy(v.Attached, list.Clients)
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, v)
-	}
-	v.print(c, &s.ClusterStatus)
-	return nil
+	return output(c, v, func(io.Writer) { v.print(c, &s.ClusterStatus) })
 }
 
 // memberOptions returns the options that would create a volume with these members.
