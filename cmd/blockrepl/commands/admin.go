@@ -74,15 +74,8 @@ func noAnswer(e *client.NoAnswerError) *term.Failure {
 
 // refusal converts a server's error into a failure with the matching exit status.
 func refusal(e *client.CommandError) *term.Failure {
-	f := &term.Failure{Code: term.ExitError, Err: errors.New(e.Text), Next: e.Next}
-	switch e.Code {
-	case client.CodeRefused:
-		f.Code = term.ExitRefused
-	case client.CodeSplitBrain:
-		f.Code = term.ExitSplitBrain
-	case client.CodeBadRequest:
-		f.Code = term.ExitUsage
-	}
+	statuses := map[string]int{client.CodeRefused: term.ExitRefused, client.CodeSplitBrain: term.ExitSplitBrain, client.CodeBadRequest: term.ExitUsage}
+	f := &term.Failure{Code: cmp.Or(statuses[e.Code], term.ExitError), Err: errors.New(e.Text), Next: e.Next}
 	if e.NoServer {
 		f.Code = term.ExitUnreachable
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,7 +22,7 @@ const (
 	completionWait = 500 * time.Millisecond
 )
 
-func candidates(ctx context.Context, app *cli.App, l *line) (words []string) {
+func candidates(ctx context.Context, app *cli.App, l *line) []string {
 	switch {
 	case len(l.words) == 0:
 		return visibleNames(app.Commands)
@@ -35,12 +36,7 @@ func candidates(ctx context.Context, app *cli.App, l *line) (words []string) {
 		return nil
 	}
 	if strings.HasPrefix(last, "-") && !hasFlag(l.command.Flags, strings.TrimLeft(last, "-")) {
-		for _, name := range optionNames(l.command) {
-			if strings.HasPrefix(name, last) {
-				words = append(words, name)
-			}
-		}
-		return words
+		return slices.DeleteFunc(optionNames(l.command), func(name string) bool { return !strings.HasPrefix(name, last) })
 	}
 	ctx, cancel := context.WithTimeout(ctx, completionWait)
 	defer cancel()

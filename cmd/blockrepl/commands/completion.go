@@ -33,15 +33,9 @@ EXIT STATUS:
 }
 
 func completion(c *cli.Context) error {
-	var script string
-	switch shell := c.Args().First(); shell {
-	case "bash":
-		script = bashCompletion
-	case "zsh":
-		script = zshCompletion
-	case "fish":
-		script = fishCompletion(c.App.Commands)
-	default:
+	shell := c.Args().First()
+	script, known := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion(c.App.Commands)}[shell]
+	if !known {
 		return term.Usagef("completion: no shell %q: want bash, zsh or fish", shell)
 	}
 	_, err := fmt.Fprint(c.App.Writer, script)

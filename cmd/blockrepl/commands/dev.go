@@ -216,12 +216,10 @@ func startDevServer(c *cli.Context, cfg *config.Config, dir string) (*devServer,
 	}
 	s.cmd = exec.Command(self, "serve", "--config", cfg.Path)
 	s.cmd.Stdout = file
-	s.cmd.Stderr = file
 	if c.Bool("logs") {
-		out := io.MultiWriter(file, c.App.ErrWriter)
-		s.cmd.Stdout = out
-		s.cmd.Stderr = out
+		s.cmd.Stdout = io.MultiWriter(file, c.App.ErrWriter)
 	}
+	s.cmd.Stderr = s.cmd.Stdout
 	s.cmd.Env = withoutOwnEnv(os.Environ())
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 	if err := s.cmd.Start(); err != nil {
@@ -243,10 +241,7 @@ func withoutOwnEnv(environ []string) []string {
 
 // awaitHealthy waits until every server reports its volume healthy.
 func awaitHealthy(ctx context.Context, servers []*devServer) error {
-	deadline := time.NewTimer(devStartWait)
-	defer deadline.Stop()
-	tick := time.NewTicker(devPoll)
-	defer tick.Stop()
+	deadline := time.After(devStartWait)
 	for _, s := range servers {
 		for !s.healthy(ctx) {
 			select {
@@ -254,9 +249,9 @@ func awaitHealthy(ctx context.Context, servers []*devServer) error {
 				return ctx.Err()
 			case <-s.done:
 				return fmt.Errorf("dev: server %s ended: %s", s.cfg.ID, lastLine(s.logged))
-			case <-deadline.C:
+			case <-deadline:
 				return fmt.Errorf("dev: server %s is not healthy after %s: %s", s.cfg.ID, devStartWait, lastLine(s.logged))
-			case <-tick.C:
+			case <-time.After(devPoll):
 			}
 		}
 	}

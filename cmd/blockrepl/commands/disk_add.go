@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os/exec"
@@ -112,12 +113,8 @@ EXAMPLES:
 
 // ownConfig reads the configuration file of this host's server.
 func ownConfig(c *cli.Context) (*config.Config, error) {
-	path := c.String("config")
-	if path == "" {
-		path = config.DefaultFile
-	}
 	cfg := config.Default()
-	if err := cfg.ReadFile(path); err != nil {
+	if err := cfg.ReadFile(cmp.Or(c.String("config"), config.DefaultFile)); err != nil {
 		return nil, err
 	}
 	cfg.Complete()
