@@ -50,19 +50,11 @@ func newAdmission(rules permissions) *admission {
 	return &admission{rules: rules, sessions: map[*session]bool{}}
 }
 
-// access reports whether the current permissions let the client with that certificate name open the volume, and write
-// to it.
-func (a *admission) access(tlsName, volume string) (writes, ok bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.rules.access(tlsName, volume)
-}
-
-// mayOpen is like access, and also holds the client of r to its projects.
+// mayOpen reports whether the current permissions and the projects let the client of r open the volume, and write to it.
 func (a *admission) mayOpen(r *door.Request) (writes, ok bool) {
-	writes, ok = a.access(r.TLSName, r.Export.Volume)
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	writes, ok = a.rules.access(r.TLSName, r.Export.Volume)
 	return writes, ok && a.inProjectsLocked(r)
 }
 

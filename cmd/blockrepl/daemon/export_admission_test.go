@@ -20,7 +20,7 @@ func TestPermissionChangeDuringOpenApplies(t *testing.T) {
 		writer, reader := &session{Request: r, writes: true}, &session{Request: r}
 		ctx, disconnect := context.WithCancel(t.Context())
 		defer disconnect()
-		if writes, ok := a.access("db1", "vol0"); !writes || !ok || a.enter(ctx, writer) != nil {
+		if writes, ok := a.mayOpen(writer.Request); !writes || !ok || a.enter(ctx, writer) != nil {
 			t.Fatal("the writer is rejected")
 		}
 		if got := a.change(rules(config.AccessReadOnly)); len(got) != 1 || got[0] != writer {

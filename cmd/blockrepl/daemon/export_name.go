@@ -24,49 +24,60 @@ func parseExportName(s string) (exportName, error) {
 	if query == "" {
 		return n, nil
 	}
+	if err := n.setOptions(query); err != nil {
+		return n, fmt.Errorf("export name %q: %w", s, err)
+	}
+	return n, nil
+}
+
+// setOptions sets the options of query, the text behind the "?", and refuses those that do not go together.
+func (n *exportName) setOptions(query string) error {
 	seen := map[string]bool{}
 	for _, option := range strings.Split(query, "&") {
 		key, escaped, hasValue := strings.Cut(option, "=")
 		value, err := url.PathUnescape(escaped)
 		if err != nil {
-			return n, fmt.Errorf("export name %q: option %q: %w", s, option, err)
+			return fmt.Errorf("option %q: %w", option, err)
 		}
 		if seen[key] {
-			return n, fmt.Errorf("export name %q: option %q is given twice", s, key)
+			return fmt.Errorf("option %q is given twice", key)
 		}
 		seen[key] = true
 		if err := n.set(key, value, hasValue); err != nil {
-			return n, fmt.Errorf("export name %q: %w", s, err)
+			return err
 		}
 	}
-	if n.Backup && !client.ValidName(n.Volume) {
-		return n, fmt.Errorf("export name %q: backup needs the name or the id of an archived volume before the ?", s)
+	switch {
+	case n.Backup && !client.ValidName(n.Volume):
+		return errors.New("backup needs the name or the id of an archived volume before the ?")
+	case n.Backup && *n != (exportName{Volume: n.Volume, Backup: true, At: n.At, AsOf: n.AsOf, Client: n.Client, ReadOnly: n.ReadOnly, Reconnects: n.Reconnects}):
+		return errors.New("backup goes only with at=, as_of=, client=, readonly and reconnects")
+	case n.AsOf != "" && !n.Backup:
+		return errors.New("as_of= needs backup")
+	case n.At != "" && (n.Stale || n.Takeover):
+		return errors.New("at= opens an earlier state, which needs neither stale=ok nor takeover")
+	case n.Queues > 0 && n.Token == 0:
+		return errors.New("queues= needs token=")
+	case (n.Begin || n.Since > 0) && n.Token == 0:
+		return errors.New("begin and since= need token=")
+	case n.Since > 0 && (n.Begin || n.Takeover):
+		return errors.New("since= is for a reconnect, and begin and takeover for the first connection")
+	case n.Stale && n.Takeover:
+		return errors.New("stale=ok is for reading, and takeover for writing")
 	}
-	if n.Backup && n != (exportName{Volume: n.Volume, Backup: true, At: n.At, AsOf: n.AsOf, Client: n.Client, ReadOnly: n.ReadOnly, Reconnects: n.Reconnects}) {
-		return n, fmt.Errorf("export name %q: backup goes only with at=, as_of=, client=, readonly and reconnects", s)
-	}
-	if n.AsOf != "" && !n.Backup {
-		return n, fmt.Errorf("export name %q: as_of= needs backup", s)
-	}
-	if n.At != "" && (n.Stale || n.Takeover) {
-		return n, fmt.Errorf("export name %q: at= opens an earlier state, which needs neither stale=ok nor takeover", s)
-	}
-	if n.Queues > 0 && n.Token == 0 {
-		return n, fmt.Errorf("export name %q: queues= needs token=", s)
-	}
-	if (n.Begin || n.Since > 0) && n.Token == 0 {
-		return n, fmt.Errorf("export name %q: begin and since= need token=", s)
-	}
-	if n.Since > 0 && (n.Begin || n.Takeover) {
-		return n, fmt.Errorf("export name %q: since= is for a reconnect, and begin and takeover for the first connection", s)
-	}
-	if n.Stale && n.Takeover {
-		return n, fmt.Errorf("export name %q: stale=ok is for reading, and takeover for writing", s)
-	}
-	return n, nil
+	return nil
 }
 
 func (n *exportName) set(key, value string, hasValue bool) (err error) {
+	switches := map[string]*bool{"begin": &n.Begin, "takeover": &n.Takeover, "readonly": &n.ReadOnly, "backup": &n.Backup,
+		"servers": &n.Servers, "reconnects": &n.Reconnects}
+	if on := switches[key]; on != nil { // "takeover", "takeover=1" or "takeover=0"
+		*on = !hasValue || value == "1"
+		if !*on && value != "0" {
+			return fmt.Errorf("%s=%q: want %s alone", key, value, key)
+		}
+		return nil
+	}
 	switch key {
 	case "client":
 		n.Client = value
@@ -77,16 +88,10 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 		if n.Token, err = strconv.ParseUint(value, 10, 64); err != nil || n.Token == 0 {
 			return fmt.Errorf("token %q: want a number from 1", value)
 		}
-	case "begin":
-		n.Begin, err = switchOption(key, value, hasValue)
 	case "since":
 		if n.Since, err = strconv.ParseUint(value, 10, 64); err != nil || n.Since == 0 {
 			return fmt.Errorf("since %q: want a number from 1", value)
 		}
-	case "takeover":
-		n.Takeover, err = switchOption(key, value, hasValue)
-	case "readonly":
-		n.ReadOnly, err = switchOption(key, value, hasValue)
 	case "stale":
 		n.Stale = value == "ok"
 		if !n.Stale {
@@ -100,37 +105,20 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 	case "as_of":
 		n.AsOf = value
 		_, err = client.ParseAsOf(value, time.Now())
-	case "backup":
-		n.Backup, err = switchOption(key, value, hasValue)
 	case "id":
 		var id record.VolumeID
 		if id.UnmarshalText([]byte(value)) != nil {
 			return fmt.Errorf("id %q: want a volume's UUID", value)
 		}
 		n.ID = id.String()
-	case "servers":
-		n.Servers, err = switchOption(key, value, hasValue)
 	case "queues":
 		if n.Queues, err = strconv.Atoi(value); err != nil || n.Queues < 1 || n.Queues > client.QueuesMax {
 			return fmt.Errorf("queues %q: want a number from 1 to %d", value, client.QueuesMax)
 		}
-	case "reconnects":
-		n.Reconnects, err = switchOption(key, value, hasValue)
 	default:
 		return fmt.Errorf("unknown option %q%s", key, term.DidYouMean(key, []string{"client", "token", "takeover", "readonly", "stale", "at", "backup"}))
 	}
 	return err
-}
-
-// switchOption parses a boolean option: "takeover", "takeover=1" or "takeover=0".
-func switchOption(key, value string, hasValue bool) (bool, error) {
-	switch {
-	case !hasValue || value == "1":
-		return true, nil
-	case value == "0":
-		return false, nil
-	}
-	return false, fmt.Errorf("%s=%q: want %s alone", key, value, key)
 }
 
 // identity returns the client's identity: the verified certificate name, else the client= option, else its

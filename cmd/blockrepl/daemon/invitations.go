@@ -242,11 +242,12 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 			return err
 		}
 		i := &v.InviteRequest
+		out.Server = i.Server
+		out.Addr = client.Addr(i.Addr)
 		if req.URL.Path == client.PlanJoinPath {
-			out.Server = i.Server
-			out.Addr = client.Addr(i.Addr)
 			return cmp.Or(r.checkInvite(i), errPlanned)
 		}
+		out.Keys = i.Keys // out is not sent if the join fails
 		if isLimited(i) {
 			return r.joinLimited(req.Context(), i, &out)
 		}
@@ -267,9 +268,6 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 				err = partlyDone{err}
 			}
 		}
-		out.Server = i.Server
-		out.Addr = client.Addr(i.Addr)
-		out.Keys = i.Keys
 		return err
 	})
 	if err != nil && !errors.Is(err, errPlanned) {

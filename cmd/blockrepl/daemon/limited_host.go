@@ -183,7 +183,7 @@ func (r *reloader) checkDoorInvite(id record.ServerID, limit cert.Limit) error {
 	return r.server.Trust().CheckDoor(id)
 }
 
-// joinLimited records the certificate of a limited door that joins, and fills in the answer out. Such a door does not
+// joinLimited records the certificate of a limited door that joins, and sets its settings in out. Such a door does not
 // become one of the cluster's servers.
 func (r *reloader) joinLimited(ctx context.Context, q *client.InviteRequest, out *client.JoinReport) error {
 	id, err := record.ParseServerID(q.Server)
@@ -195,9 +195,6 @@ func (r *reloader) joinLimited(ctx context.Context, q *client.InviteRequest, out
 	if err != nil {
 		return err
 	}
-	out.Server = q.Server
-	out.Addr = client.Addr(q.Addr)
-	out.Keys = q.Keys
 	cfg := *r.cfg.Load()
 	// Withhold these settings from the door, which does not need them: the volumes' members check the clients'
 	// permissions.

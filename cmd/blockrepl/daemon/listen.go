@@ -83,15 +83,10 @@ func (l *listeners) passed(service string) bool {
 }
 
 // of returns a service's listeners.
-func (l *listeners) of(service string) (of []listener) {
+func (l *listeners) of(service string) []listener {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, ln := range l.list {
-		if ln.service == service {
-			of = append(of, ln)
-		}
-	}
-	return of
+	return slices.DeleteFunc(slices.Clone(l.list), func(ln listener) bool { return ln.service != service })
 }
 
 // configured returns a service's configured addresses.

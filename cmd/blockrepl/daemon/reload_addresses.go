@@ -38,13 +38,8 @@ func sameServers(a, b *config.Config) bool {
 }
 
 // newServers returns the servers that next adds or moves.
-func newServers(running, next *config.Config) (list []config.Server) {
-	for _, s := range next.Servers {
-		if !slices.Contains(running.Servers, s) {
-			list = append(list, s)
-		}
-	}
-	return list
+func newServers(running, next *config.Config) []config.Server {
+	return slices.DeleteFunc(slices.Clone(next.Servers), func(s config.Server) bool { return slices.Contains(running.Servers, s) })
 }
 
 // move activates the addresses of next, records them in now, and returns the changed keys. Established
