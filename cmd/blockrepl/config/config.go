@@ -211,13 +211,7 @@ func (c *Config) Source() string { return cmp.Or(c.Path, "configuration") }
 // LocalVolumes returns the volumes of which this server is a member. A file shared by the cluster may list
 // others too.
 func (c *Config) LocalVolumes() []Volume {
-	var own []Volume
-	for _, v := range c.Volumes {
-		if slices.Contains(v.all(), c.ID) || c.MemberOf[v.Name] {
-			own = append(own, v)
-		}
-	}
-	return own
+	return slices.DeleteFunc(slices.Clone(c.Volumes), func(v Volume) bool { return !slices.Contains(v.all(), c.ID) && !c.MemberOf[v.Name] })
 }
 
 // Values of Config.Balance.

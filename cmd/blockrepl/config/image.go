@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -81,10 +82,7 @@ func checkImage(v Volume) error {
 	st, err := os.Stat(v.Image)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		if err := image.MayCreate(v.Image); err != nil {
-			return fmt.Errorf("volume %q: image: %w", v.Name, err)
-		}
-		if err := image.DirThere(v.Image); err != nil {
+		if err := cmp.Or(image.MayCreate(v.Image), image.DirThere(v.Image)); err != nil {
 			return fmt.Errorf("volume %q: image: %w", v.Name, err)
 		}
 		return checkWritableDir(fmt.Sprintf("volume %q: image", v.Name), filepath.Dir(v.Image))
@@ -115,10 +113,8 @@ func checkImageFree(v Volume, st fs.FileInfo) error {
 		return nil
 	}
 	lock := unix.Flock_t{Type: unix.F_WRLCK}
-	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock); err == nil && lock.Type != unix.F_UNLCK {
-		return fmt.Errorf("volume %q: image %s is locked by another process", v.Name, v.Image)
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+	locked := unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
+	if locked || errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
 		return fmt.Errorf("volume %q: image %s is locked by another process", v.Name, v.Image)
 	}
 	return nil
