@@ -48,7 +48,7 @@ func TestProgressIsErasedBeforeEachLineOfTheReport(t *testing.T) {
 		if _, err := w.Run(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		for _, want := range []string{"<1><erase>db is ready", "<erase>1 restored"} {
+		for _, want := range []string{"<1><erase>db is ready", "\n<erase><erase>1 restored"} {
 			if !strings.Contains(out.String(), want) {
 				t.Errorf("want %q in:\n%s", want, &out)
 			}
