@@ -81,7 +81,7 @@ func (s *service) routes() []operation.Route {
 			n.Volume(operation.Archived, cmp.Or(q.Source, n.Volumes[0].Name))
 			n.Place(q.ArchivePlace)
 			n.Options(q.Options)
-			n.Right(access.Override, q.AcceptLoss, q.IgnoreSpace)
+			n.Right(access.Override, q.AcceptLoss, q.IgnoreSpace, q.NoMajority)
 		}),
 	}, {
 		Pattern: "GET /v1/volumes/{name}/restored", Action: access.Watch,

@@ -56,9 +56,6 @@ func TestOverridesAndPathsNeedAnAdmin(t *testing.T) {
 			if f.Name == "AcceptLoss" && (rt.Name == "volume remove" || rt.Name == "volume set") {
 				continue // a team may give up its own snapshots
 			}
-			if f.Name == "NoMajority" && strings.HasSuffix(rt.Pattern, "/restore-backup") {
-				continue // nobody may set it, as TestAttendedRestoreRefusesNoMajority shows
-			}
 			body := reflect.New(rt.Request)
 			if field := body.Elem().FieldByIndex(f.Index); field.Kind() == reflect.Bool {
 				field.SetBool(true)
