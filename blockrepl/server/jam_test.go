@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -79,8 +80,10 @@ func TestSlowLinkCausesNoFailover(t *testing.T) {
 				epochs := []string{servertest.StatusOf(volumes[0]).Epoch, servertest.StatusOf(volumes[1]).Epoch}
 				j.run(c, func() {
 					for i, v := range volumes {
-						if st := servertest.StatusOf(v); !t.Failed() && (st.Epoch != epochs[i] || st.Role != "master" || len(st.InSync) != 3) {
-							t.Errorf("%s: a is %s in epoch %s, and %v are in sync", st.Name, st.Role, st.Epoch, st.InSync)
+						st := servertest.StatusOf(v)
+						down := slices.ContainsFunc(st.Peers, func(p client.PeerStatus) bool { return p.State == "down" })
+						if !t.Failed() && (st.Epoch != epochs[i] || st.Role != "master" || len(st.InSync) != 3 || down) {
+							t.Errorf("%s: a is %s in epoch %s, and %v are in sync; a slave counts as down: %v", st.Name, st.Role, st.Epoch, st.InSync, down)
 						}
 					}
 				})
