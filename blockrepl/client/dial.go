@@ -95,10 +95,14 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 		err = ErrHeld
 	case conn.Export.Size < size:
 		err = fmt.Errorf("the server has %d bytes of the volume, which had %d: is it another volume?", conn.Export.Size, size)
-	case (s.as.At != "" || s.as.Backup) && !first && conn.Export.Name != s.resolvedName:
-		err = refusedError{fmt.Errorf("shows %s, and not %s any more", conn.Export.Name, s.resolvedName), false}
+	case s.as.At == "" && !s.as.Backup:
+		return conn, nil
+	case first:
+		s.resolved = conn.Export
+		return conn, nil
+	case conn.Export.Name != s.resolved.Name:
+		err = refusedError{fmt.Errorf("shows %s, and not %s any more", conn.Export.Name, s.resolved.Name), false}
 	default:
-		s.resolvedName = conn.Export.Name
 		return conn, nil
 	}
 	_ = conn.Disconnect() // the error is ignored, because dial closes the socket anyway
@@ -127,7 +131,7 @@ func (s *session) open(h *nbdclient.Handshake) (conn *nbdclient.Conn, err error)
 
 // askSize fetches the volume's size from a server. The result reflects every completed resize.
 func (s *session) askSize(ctx context.Context) (int64, error) {
-	if s.as.Backup { // a backup never grows, so the cached size is right
+	if s.as.At != "" || s.as.Backup { // a past state never grows, so the cached size is right
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.size, s.err
@@ -140,7 +144,7 @@ func (s *session) askSize(ctx context.Context) (int64, error) {
 	s.mu.Unlock()
 	for {
 		conn, err := s.as.dial(ctx, search.server(), search.patience(), func(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
-			return h.Go(ExportName{Volume: s.volume, ReadOnly: true, At: s.as.At, ID: s.known.ID()}.String())
+			return h.Go(ExportName{Volume: s.volume, ReadOnly: true, ID: s.known.ID()}.String())
 		})
 		if err == nil {
 			size := conn.Export.Size

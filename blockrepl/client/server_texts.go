@@ -15,6 +15,17 @@ const DescriptionPrefix = "blockrepl volume "
 // is followed by the value that the client must send as ExportName.Since.
 const SinceText = ", since="
 
+// NumberOf returns the record number in the NBD description of a snapshot or an earlier moment, or "" if there is none.
+// Passed as ExportName.At, the number selects the same state even after the snapshot's name has been reused.
+func NumberOf(description string) string {
+	if number := recordNumber.FindStringSubmatch(description); number != nil {
+		return number[1]
+	}
+	return ""
+}
+
+var recordNumber = regexp.MustCompile(`record number (\d+)\)`)
+
 // explainUnknownField turns a server's complaint about a field or a parameter that it does not know into advice to
 // upgrade. It returns any other e unchanged.
 func explainUnknownField(e *CommandError) error {

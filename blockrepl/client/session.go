@@ -45,9 +45,9 @@ type session struct {
 	slots  chan struct{} // semaphore: one slot per outstanding request
 	wake   chan struct{} // wakes the sender
 
-	tenure       *Tenure // owned by run; unused if the disk is read-only
-	resolvedName string  // owned by run: the export name that the server resolved Opener.At to
-	lookout      Lookout // owned by run
+	tenure   *Tenure          // owned by run; unused if the disk is read-only
+	resolved nbdclient.Export // owned by run: the state that the first server resolved Opener.At to
+	lookout  Lookout          // owned by run
 
 	mu       sync.Mutex // guards the fields below; never held while blocking
 	flight   flight

@@ -146,3 +146,47 @@ func TestAttachShowsASnapshot(t *testing.T) {
 		t.Errorf("a snapshot that is not there: %s", text)
 	}
 }
+
+// Bug: a mounted snapshot continued in the next snapshot of its name.
+func TestDeviceNeverReachesTheNextSnapshotOfItsName(t *testing.T) {
+	r := startServer(t)
+	take := func() {
+		if _, err := r.admin().Snapshot(t.Context(), "vol0", client.SnapshotRequest{Name: "nightly"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	command := func(saved string) *attachment {
+		a := r.program(io.Discard)
+		a.At, a.savedTenure = "nightly", saved
+		a.inherit()
+		return a
+	}
+	dial := func(a *attachment) error {
+		conn, err := a.dial(t.Context(), r.addr)
+		if err == nil {
+			conn.sockets.close()
+		}
+		return err
+	}
+	take()
+	running := command("")
+	if err := dial(running); err != nil {
+		t.Fatal(err)
+	}
+	running.saveTenure()
+	if err := dial(command(running.savedTenure)); err != nil {
+		t.Errorf("a restart of the command: %v", err)
+	}
+	if _, err := r.admin().DeleteSnapshot(t.Context(), "vol0", "nightly", client.ChangeFlags{}); err != nil {
+		t.Fatal(err)
+	}
+	take()
+	for who, a := range map[string]*attachment{"running": running, "restarted": command(running.savedTenure)} {
+		if err := dial(a); err == nil {
+			t.Errorf("the %s command has opened the new snapshot", who)
+		}
+	}
+	if err := dial(command("")); err != nil {
+		t.Errorf("a new device: %v", err)
+	}
+}

@@ -166,6 +166,9 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		return nil, err
 	}
 	a.export = conn.info.Name
+	if a.At != "" && a.pin == "" {
+		a.pin = client.NumberOf(conn.info.Description)
+	}
 	if !a.admitted && !a.Backup { // learn the other servers' addresses; an error is ignored, because ServerList.Follow asks again
 		_ = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) error { a.known.Ask(h, a.Volume); return nil })
 	}

@@ -57,7 +57,7 @@ func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 
 // askSize queries one server, chosen round-robin, for the volume's size.
 func (a *attachment) askSize(ctx context.Context, turn int) (size int64, larger bool) {
-	if a.Backup { // a backup never grows, and the query would open it on every server
+	if a.showsFixedState() { // it never grows, and the query would open a backup on every server
 		return 0, false
 	}
 	servers := a.servers()

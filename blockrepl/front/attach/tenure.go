@@ -41,23 +41,22 @@ func (a *attachment) setTenure(t *client.Tenure) {
 	a.tenure = t
 }
 
-// inherit restores the tenure of an adopted device, or the pinned state of its backup, from the text that saveTenure
-// put into the backend identifier.
+// inherit restores the tenure of an adopted device, or the pinned state of its snapshot or backup, from the text that
+// saveTenure put into the backend identifier.
 func (a *attachment) inherit() {
-	if a.Backup {
-		a.pin = a.savedTenure
+	pin, id, _ := strings.Cut(a.savedTenure, idSeparator)
+	a.ID = cmp.Or(id, a.ID)
+	if a.showsFixedState() {
+		a.pin = pin
 		a.setTenure(client.NewTenure(false))
 		return
-	}
-	if _, id, ok := strings.Cut(a.savedTenure, idSeparator); ok {
-		a.ID = id
 	}
 	a.setTenure(client.InheritTenure(a.savedTenure))
 }
 
-// saveTenure puts the tenure into the backend identifier of a device that is about to be attached. A backup has no
-// tenure, so the name of its pinned state is saved instead. A restarted command then does not show the device a newer
-// state. The volume's UUID keeps that command off the next volume of the name.
+// saveTenure puts the tenure into the backend identifier of a device that is about to be attached. A snapshot or backup
+// has no tenure, so its pinned state is saved instead. A restarted command then does not show the device a newer state.
+// The volume's UUID keeps that command off the next volume of the name.
 func (a *attachment) saveTenure() {
 	a.savedTenure = a.pin
 	if !a.showsFixedState() && !a.ReadOnly {
@@ -81,7 +80,8 @@ func (a *attachment) checkOnlyWriter(ctx context.Context, backendIDs map[string]
 		program, rest, _ := strings.Cut(backendID, ":")
 		volume, name, _ := strings.Cut(rest, ":")
 		isOurs := program == "blockrepl" || strings.HasPrefix(program, backendSeveral)
-		if d, _ := parseDevice(path); tenure == "" || !isOurs || name != a.Client || !isAttached(d) {
+		writes := tenure != "" && !strings.Contains(volume, "?") // a snapshot's pin stands in the place of the tenure
+		if d, _ := parseDevice(path); !writes || !isOurs || name != a.Client || !isAttached(d) {
 			continue
 		}
 		if volume == a.Volume || id != "" && id == ownID() { // the volume may have been renamed

@@ -211,6 +211,7 @@ func TestSecondDeviceOfOneClientIsRefused(t *testing.T) {
 		{"blockrepl:former:host" + tenure + id, servers, true},
 		{"blockrepl:former:host" + tenureSeparator + id, servers, false}, // it only reads
 		{"blockrepl:former:other" + tenure + id, servers, false},
+		{"blockrepl:vol0?at=monday:host" + tenureSeparator + "7" + id, servers, false},
 		{"blockrepl:vol1:host" + tenure + " id 0f8fad5b-d9cb-469f-a165-70867728950e", servers, false},
 	} {
 		c.o.Volume, c.o.Client = "vol0", "host"

@@ -162,9 +162,8 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
-	if isMovingMoment(t.Export.At) && (t.Resends || t.Export.Reconnects) && !keepsFixedName(c, &t.Export) {
-		a, err := e.query(ctx, t.target, door.AskInfo)
-		return nil, info, cmp.Or(err, refuseMovingName(nbd.ErrNotPermitted, a.Info.Name))
+	if err := e.checkFixed(ctx, c, t.target); err != nil {
+		return nil, info, err
 	}
 	var d volumeDisk
 	if t.failsOver() && !t.needsDoorToFence() {

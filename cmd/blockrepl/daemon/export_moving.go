@@ -1,17 +1,19 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
 	"syscall"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: export.go and export_backup.go, for a name whose state moves with time, such as vol0?backup or
-// vol0?at=-15m. Does: refuses the data, because NBD cannot show that a connection continues an earlier one, which has
+// Comes from: export.go and export_backup.go, for a name whose state may change, such as vol0?backup, vol0?at=-15m or
+// vol0?at=monday. Does: refuses the data, because NBD cannot show that a connection continues an earlier one, which has
 // read another state. Goes to: the client, with the fixed name of the state.
 
 // isMovingMoment reports whether the state that at= selects depends on when it is asked for.
@@ -21,6 +23,30 @@ func isMovingMoment(at string) bool { return strings.HasPrefix(at, "-") || clien
 // then reconnects by that name, unless it declares that it comes back with the same one.
 func keepsFixedName(c *nbd.Client, want *client.ExportName) bool {
 	return c.AsksName() && !want.Reconnects
+}
+
+// checkFixed refuses a snapshot's name to a client that declares that it reconnects, because the name may be reused. It
+// refuses a moving moment also to a client that negotiates as QEMU does.
+func (e *exports) checkFixed(ctx context.Context, c *nbd.Client, t *target) error {
+	want := &t.Export
+	mayChange := want.Reconnects && client.ValidSnapshot(want.At) ||
+		isMovingMoment(want.At) && (t.Resends || want.Reconnects) && !keepsFixedName(c, want)
+	if !mayChange {
+		return nil
+	}
+	fixed, err := e.fixedMoment(ctx, t)
+	if err != nil || fixed == want.At {
+		return err
+	}
+	return refuseMovingName(nbd.ErrNotPermitted, client.ExportName{Volume: want.Volume, At: fixed}.String())
+}
+
+// fixedMoment returns the record number that the option at= means now. For a snapshot, a member of 0.6.0 reports only
+// the name.
+func (e *exports) fixedMoment(ctx context.Context, t *target) (string, error) {
+	a, err := e.query(ctx, t, door.AskInfo)
+	_, name, _ := strings.Cut(a.Info.Name, "?at=")
+	return cmp.Or(client.NumberOf(a.Info.Description), name), err
 }
 
 func refuseMovingName(cause error, fixed string) error {

@@ -19,6 +19,7 @@ import (
 const (
 	optSetMetaContext = 10
 	infoName          = 1
+	infoDescription   = 2
 	flagMultiConn     = 1 << 8
 	cmdRead           = 0
 	cmdBlockStatus    = 7
@@ -54,7 +55,7 @@ func (m manner) open(t *testing.T, e *exports, export string) (*nbdtest.Client, 
 		t.Fatal(err)
 	}
 	if m.name {
-		return c, c.Go(export, infoName)
+		return c, c.Go(export, infoName, infoDescription)
 	}
 	return c, c.Go(export)
 }
@@ -110,7 +111,7 @@ func TestClientThatReconnectsOpensAnEarlierMomentOnlyByAFixedName(t *testing.T) 
 		time.Sleep(time.Minute) // virtual time
 		then := time.Now().Add(-time.Second)
 		for _, moving := range []string{"shop-db?at=-1s", "shop-db?at=" + then.Format(time.TimeOnly)} {
-			fixed := likeNBDInfo.mustRead(t, e, moving).Export.Name
+			fixed := "shop-db?at=" + client.NumberOf(likeNBDInfo.mustRead(t, e, moving).Export.Description)
 			if flags := likeNBDClient.mustRead(t, e, moving).Export.Flags; flags&flagMultiConn != 0 {
 				t.Errorf("%s offers several connections", moving)
 			}
@@ -118,7 +119,10 @@ func TestClientThatReconnectsOpensAnEarlierMomentOnlyByAFixedName(t *testing.T) 
 			likeQEMU.wantRefusal(t, e, moving, fixed)
 			likeQEMU.mustRead(t, e, fixed)
 		}
-		likeQEMU.mustRead(t, e, "shop-db?at=monday")
+		fixed := "shop-db?at=" + client.NumberOf(likeNBDInfo.mustRead(t, e, "shop-db?at=monday").Export.Description)
+		likeQEMU.wantRefusal(t, e, "shop-db?at=monday&reconnects", fixed)
+		likeQEMU.mustRead(t, e, fixed+"&reconnects")
+		likeQEMU.mustRead(t, e, "shop-db?at=monday") // as nbdcopy does
 		likeQEMU.mustRead(t, e, "shop-db?at="+client.Moment{Time: then}.String())
 	})
 }

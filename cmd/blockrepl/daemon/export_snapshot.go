@@ -93,13 +93,13 @@ func (m *backend) describeSnapshot(ctx context.Context, at string, v *volume.Vol
 }
 
 func (m *backend) snapshotInfo(v *volume.Volume, b *client.Snapshot) nbd.Info {
-	what := "snapshot"
-	if !client.ValidSnapshot(b.Name) {
-		what = "number"
+	what := fmt.Sprintf("record number %d", b.Seq) // for client.NumberOf
+	if client.ValidSnapshot(b.Name) {
+		what = "snapshot " + b.Name + ", " + what
 	}
 	return nbd.Info{
 		Name:        v.Name() + "?at=" + b.Name,
-		Description: client.DescriptionPrefix + fmt.Sprintf("%s as it was at %s (%s %s), %s", v.Name(), client.FormatTime(b.Time), what, b.Name, m.about),
+		Description: client.DescriptionPrefix + fmt.Sprintf("%s as it was at %s (%s), %s", v.Name(), client.FormatTime(b.Time), what, m.about),
 		Size:        b.SizeBytes,
 		ReadOnly:    true,
 		MultiConn:   true,

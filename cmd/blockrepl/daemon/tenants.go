@@ -45,7 +45,7 @@ type tenantsFile struct {
 type tenant struct {
 	Process proc.ID      `json:"process"`
 	Export  string       `json:"export"`          // the name that the process asks for
-	Request door.Request `json:"request"`         // with the volume's id, and the client's identity and token; for a backup, only its pin
+	Request door.Request `json:"request"`         // with the volume's id, at= as a number, and the client's identity and token; for a backup, only its pin
 	Reads   bool         `json:"reads,omitempty"` // its first connection was offered read-only, so all are
 	Left    bool         `json:"left,omitempty"`  // the volume has yet to learn that the process has left
 
