@@ -103,7 +103,10 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 	case conn.Export.Name != s.resolved.Name:
 		err = refusedError{fmt.Errorf("shows %s, and not %s any more", conn.Export.Name, s.resolved.Name), false}
 	default:
-		return conn, nil
+		if err = CheckNumber(NumberOf(s.resolved.Description), NumberOf(conn.Export.Description)); err == nil {
+			return conn, nil
+		}
+		err = refusedError{err, false}
 	}
 	_ = conn.Disconnect() // the error is ignored, because dial closes the socket anyway
 	return nil, err

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -138,8 +137,11 @@ func (s *session) exportName() ExportName {
 	return ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, Backup: s.as.Backup, At: s.moment(), ID: s.known.ID()}
 }
 
-// moment returns the value of ExportName.At for a new connection. For an open snapshot or backup it is the exact moment
-// that the first server chose, so that a reconnect gets the same state. Only session.run may call it.
+// moment returns the value of ExportName.At for a new connection. For an open backup it is the exact moment that the
+// first server chose, so that a reconnect gets the same state. Only session.run may call it.
 func (s *session) moment() string {
-	return cmp.Or(PinOf(s.resolved.Name), NumberOf(s.resolved.Description), s.as.At)
+	if pin := PinOf(s.resolved.Name); pin != "" {
+		return pin
+	}
+	return s.as.At
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"fmt"
 	"regexp"
 )
 
@@ -16,12 +17,21 @@ const DescriptionPrefix = "blockrepl volume "
 const SinceText = ", since="
 
 // NumberOf returns the record number in the NBD description of a snapshot or an earlier moment, or "" if there is none.
-// Passed as ExportName.At, the number selects the same state even after the snapshot's name has been reused.
+// The number tells two snapshots of one name apart.
 func NumberOf(description string) string {
 	if number := recordNumber.FindStringSubmatch(description); number != nil {
 		return number[1]
 	}
 	return ""
+}
+
+// CheckNumber returns an error if two results of NumberOf show that a client has reconnected to another state. A server of
+// 0.6.0 reports no number for a snapshot.
+func CheckNumber(first, now string) error {
+	if first == "" || now == "" || first == now {
+		return nil
+	}
+	return fmt.Errorf("the export name meant record number %s when the client connected, and means number %s now", first, now)
 }
 
 var recordNumber = regexp.MustCompile(`record number (\d+)\)`)

@@ -140,7 +140,7 @@ func (a *attachment) exportName() client.ExportName {
 	}
 	id := a.volumeID()
 	if a.At != "" {
-		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.moment(), ID: id}
+		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At, ID: id}
 	}
 	return client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: a.ReadOnly, ID: id}
 }

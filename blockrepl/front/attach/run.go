@@ -36,7 +36,7 @@ type attachment struct {
 	device      nbdDevice
 	blockBytes  int     // the logical block size; 0 means 512
 	export      string  // the export name that the server resolved At to
-	pin         string  // with At or Backup: the exact state, as a server has resolved it; see moment
+	pin         string  // the state that a server has resolved: a backup's pin (see backup.go), or with At its record number
 	foreignID   *string // the device's backend identifier if Run did not choose it, else nil
 	local       *Local  // set for a Local, which then makes the connections, all with one token
 	kernel      *nbdKernel

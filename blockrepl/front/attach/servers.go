@@ -160,15 +160,16 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		err = fmt.Errorf("the volume has %d bytes there, but the device %d: is it another volume?", conn.info.Size, a.size)
 	case a.showsFixedState() && a.export != "" && conn.info.Name != a.export:
 		err = fmt.Errorf("the server shows %s, and not %s any more: the device would change to another state of the volume", conn.info.Name, a.export)
+	case a.At != "" && !a.Backup:
+		number := client.NumberOf(conn.info.Description)
+		err = client.CheckNumber(a.pin, number)
+		a.pin = cmp.Or(a.pin, number)
 	}
 	if err != nil {
 		conn.sockets.close()
 		return nil, err
 	}
 	a.export = conn.info.Name
-	if a.At != "" && a.pin == "" {
-		a.pin = client.NumberOf(conn.info.Description)
-	}
 	if !a.admitted && !a.Backup { // learn the other servers' addresses; an error is ignored, because ServerList.Follow asks again
 		_ = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) error { a.known.Ask(h, a.Volume); return nil })
 	}

@@ -162,7 +162,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
-	if err := e.checkFixed(ctx, c, t.target); err != nil {
+	if err := e.checkFixed(ctx, c, t); err != nil {
 		return nil, info, err
 	}
 	var d volumeDisk
@@ -178,7 +178,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 		return nil, info, errors.Join(err, d.Close())
 	}
 	if t.tenant != nil {
-		if err := e.tenants.serve(t.tenant, info.ReadOnly); err != nil {
+		if err := e.tenants.serve(t.tenant, info); err != nil {
 			return nil, info, errors.Join(err, d.Close())
 		}
 	}

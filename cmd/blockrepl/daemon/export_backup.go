@@ -134,7 +134,7 @@ func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (_
 		err = e.register(ctx, c, &session{Request: r, backup: b.owner, team: team})
 	}
 	if err == nil && t != nil {
-		err = e.tenants.serve(t, true)
+		err = e.tenants.serve(t, b.info)
 	}
 	switch {
 	case err != nil:

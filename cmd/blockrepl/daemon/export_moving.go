@@ -25,28 +25,23 @@ func keepsFixedName(c *nbd.Client, want *client.ExportName) bool {
 	return c.AsksName() && !want.Reconnects
 }
 
-// checkFixed refuses a snapshot's name to a client that declares that it reconnects, because the name may be reused. It
-// refuses a moving moment also to a client that negotiates as QEMU does.
-func (e *exports) checkFixed(ctx context.Context, c *nbd.Client, t *target) error {
-	want := &t.Export
-	mayChange := want.Reconnects && client.ValidSnapshot(want.At) ||
-		isMovingMoment(want.At) && (t.Resends || want.Reconnects) && !keepsFixedName(c, want)
-	if !mayChange {
+// checkFixed refuses a snapshot's name to a client that declares that it reconnects, unless the server watches its
+// process, because the name may be reused. It refuses a moving moment also to a client that negotiates as QEMU does.
+func (e *exports) checkFixed(ctx context.Context, c *nbd.Client, v visit) error {
+	want := &v.Export
+	mayBeReused := client.ValidSnapshot(want.At) && want.Reconnects && v.tenant == nil
+	moves := isMovingMoment(want.At) && (v.Resends || want.Reconnects) && !keepsFixedName(c, want)
+	if !mayBeReused && !moves {
 		return nil
 	}
-	fixed, err := e.fixedMoment(ctx, t)
-	if err != nil || fixed == want.At {
+	a, err := e.query(ctx, v.target, door.AskInfo)
+	fixed := a.Info.Name
+	if number := client.NumberOf(a.Info.Description); number != "" {
+		fixed = client.ExportName{Volume: want.Volume, At: number}.String()
+	} else if mayBeReused { // a member of 0.6.0 reports no number
 		return err
 	}
-	return refuseMovingName(nbd.ErrNotPermitted, client.ExportName{Volume: want.Volume, At: fixed}.String())
-}
-
-// fixedMoment returns the record number that the option at= means now. For a snapshot, a member of 0.6.0 reports only
-// the name.
-func (e *exports) fixedMoment(ctx context.Context, t *target) (string, error) {
-	a, err := e.query(ctx, t, door.AskInfo)
-	_, name, _ := strings.Cut(a.Info.Name, "?at=")
-	return cmp.Or(client.NumberOf(a.Info.Description), name), err
+	return cmp.Or(err, refuseMovingName(nbd.ErrNotPermitted, fixed))
 }
 
 func refuseMovingName(cause error, fixed string) error {

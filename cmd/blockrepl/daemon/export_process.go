@@ -68,16 +68,11 @@ func (e *exports) processOf(c *nbd.Client) (id proc.ID, visible bool, err error)
 	return p.ID, true, nil
 }
 
-// addTenant binds a new process to the volume and to the state that at= means now, and chooses its token unless it has
-// one. The process gets none if it may only read, or the volume reports no tokens. addTenant returns nil if the name is
-// barred, because a token would override the bar, and the process may be the barred client itself.
-func (e *exports) addTenant(ctx context.Context, c *nbd.Client, id proc.ID, name string, t *target) (_ *tenant, err error) {
+// addTenant binds a new process to the volume, and chooses its token unless it has one. The process gets none if it may
+// only read, or the volume reports no tokens. addTenant returns nil if the name is barred, because a token would override
+// the bar, and the process may be the barred client itself.
+func (e *exports) addTenant(ctx context.Context, c *nbd.Client, id proc.ID, name string, t *target) (*tenant, error) {
 	r := t.Request
-	if r.Export.At != "" {
-		if r.Export.At, err = e.fixedMoment(ctx, t); err != nil {
-			return nil, err
-		}
-	}
 	if !r.Stays || r.Export.Token != 0 {
 		return e.tenants.add(c, id, name, r)
 	}
@@ -110,8 +105,8 @@ func (e *exports) addTenant(ctx context.Context, c *nbd.Client, id proc.ID, name
 	return e.tenants.add(c, id, name, r)
 }
 
-// continueTenure gives the connection the identity, token and past state of its process. Only the process's first
-// connection takes the volume over.
+// continueTenure gives the connection the identity and token of its process. Only the process's first connection takes
+// the volume over.
 func (v *visit) continueTenure(served, reads bool) error {
 	first := &v.tenant.Request
 	if v.ID != first.ID {
@@ -121,7 +116,6 @@ func (v *visit) continueTenure(served, reads bool) error {
 	v.Process = first.Process
 	v.Watched = true
 	v.Export.Token = first.Export.Token
-	v.Export.At = first.Export.At
 	v.Export.Takeover = v.Export.Takeover && !served
 	v.Export.ReadOnly = v.Export.ReadOnly || reads
 	return nil
@@ -155,6 +149,7 @@ func (e *exports) resumedTenant(c *nbd.Client, r *door.Request) *tenant {
 	}
 	return e.tenants.join(c, func(t *tenant) bool {
 		o := &t.Request
-		return t.Process.PID == c.PID && o.ID == r.ID && o.Identity == r.Identity && o.Export.Token == r.Export.Token && o.Stays == r.Stays
+		sameExport := o.ID == r.ID && o.Export.At == r.Export.At
+		return t.Process.PID == c.PID && sameExport && o.Identity == r.Identity && o.Export.Token == r.Export.Token && o.Stays == r.Stays
 	})
 }

@@ -58,26 +58,25 @@ func TestDiskNeverReachesTheNextSnapshotOfItsName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	addr := client.Addr(ln.Addr().String())
+	h.config().NBD = []client.Addr{addr} // or the disk would learn the default address, and try that too
 	go server.Serve(t.Context(), ln)
 	h.snapshot(false)
 	log := make(logLines, 100)
 	open := client.Opener{At: "nightly", Log: slog.New(slog.NewTextHandler(log, nil))}
-	disk, err := open.Open(t.Context(), "vol0", client.Addr(ln.Addr().String()))
+	disk, err := open.Open(t.Context(), "vol0", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer disk.Close()
-	<-log // "volume is attached". A read would wait for the snapshot, so only the log shows what follows
+	<-log // "volume is attached". A read would fail only after ten seconds of refusals
 	h.snapshot(true)
 	for _, s := range h.admission.list() {
 		s.client.Abort(errors.New("the network failed"))
 	}
-	for line := range log {
+	for line := <-log; !strings.Contains(line, "means number"); line = <-log {
 		if strings.Contains(line, "volume is attached") {
 			t.Fatal("the disk has opened the new snapshot")
-		}
-		if strings.Contains(line, "no snapshot") {
-			break
 		}
 	}
 }

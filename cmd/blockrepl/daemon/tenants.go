@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/proc"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -44,10 +46,11 @@ type tenantsFile struct {
 // change.
 type tenant struct {
 	Process proc.ID      `json:"process"`
-	Export  string       `json:"export"`          // the name that the process asks for
-	Request door.Request `json:"request"`         // with the volume's id, at= as a number, and the client's identity and token; for a backup, only its pin
-	Reads   bool         `json:"reads,omitempty"` // its first connection was offered read-only, so all are
-	Left    bool         `json:"left,omitempty"`  // the volume has yet to learn that the process has left
+	Export  string       `json:"export"`           // the name that the process asks for
+	Request door.Request `json:"request"`          // with the volume's id, and the client's identity and token; for a backup, only its pin
+	Reads   bool         `json:"reads,omitempty"`  // its first connection was offered read-only, so all are
+	Number  string       `json:"number,omitempty"` // the record number of the past state that its first connection has got
+	Left    bool         `json:"left,omitempty"`   // the volume has yet to learn that the process has left
 
 	process *proc.Process // nil if the process ended before this server started
 	conns   []door.Client
@@ -184,15 +187,22 @@ func (ts *tenants) state(t *tenant) (served, reads bool) {
 }
 
 // serve records that a connection of the tenant is open. It refuses a writer's later connection that is read-only,
-// because QEMU would answer with a goodbye and then come back, as a new tenant.
-func (ts *tenants) serve(t *tenant, readOnly bool) error {
+// because QEMU would answer with a goodbye and then come back, as a new tenant. It refuses a connection to another state
+// than the first, as after a snapshot's name was reused.
+func (ts *tenants) serve(t *tenant, info nbd.Info) error {
+	number := client.NumberOf(info.Description)
 	ts.mu.Lock()
 	first := !t.served
 	t.served = true
-	t.Reads = t.Reads || first && readOnly
+	t.Reads = t.Reads || first && info.ReadOnly
 	reads := t.Reads
+	moved := client.CheckNumber(t.Number, number)
+	t.Number = cmp.Or(t.Number, number)
 	ts.mu.Unlock()
-	if readOnly && !reads {
+	if moved != nil {
+		return fmt.Errorf("%w: %w, so this process must be restarted", nbd.ErrNotPermitted, moved)
+	}
+	if info.ReadOnly && !reads {
 		return fmt.Errorf("%w: this process may no longer write to the volume", nbd.ErrNotPermitted)
 	}
 	if first && reads {
