@@ -129,6 +129,8 @@ func (t *Service) FindMoment(ctx context.Context, at string) (found, below clien
 	case found.Seq < list.Reached, list.Reached == 0 && list.Moment == nil:
 		err = fmt.Errorf("the state of volume %s at %s is %w; the last snapshot before it is %[1]s@%[4]s, of %[5]s, so name that if it will do",
 			list.Volume, describe(m), ErrNotKept, below.Name, client.FormatTime(below.Time))
+	case found.Seq < m.Seq:
+		err = fmt.Errorf("volume %s has no record number %d; its newest state has number %d", list.Volume, m.Seq, found.Seq)
 	}
 	return found, below, err
 }

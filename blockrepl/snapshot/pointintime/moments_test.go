@@ -90,7 +90,9 @@ func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 			wantMoment(c, r.IntN(3), until.Format(time.RFC3339Nano), s, "")
 		}
 		wantMoment(c, 1, "-0s", &states[len(states)-1], "")
-		wantMoment(c, 1, "1000000", &states[len(states)-1], "")
+		if _, err := c.Vol(1).PointInTime().LookBack(t.Context(), "1000000"); err == nil || !strings.Contains(err.Error(), "has no record number") {
+			t.Errorf("a number that the volume has not reached: got %v, want a refusal", err)
+		}
 		cl.Close()
 		c.Await(0, "without clients", func(s client.VolumeStatus) bool { return s.Holder == "" })
 		back := &states[7]
