@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,18 +27,25 @@ func (k *Manager) recoverList(ctx context.Context, s *pollResult) {
 	unread, absent := k.unreadCopies(ctx, s)
 	awaited := slices.Concat(s.silent(s.own().Copies), roster.Without(unread, s.own().Copies...), absent)
 	k.noteListHolders(awaited)
-	complete := len(awaited) == 0
-	found := k.o.Found.Snapshots()
-	for id, r := range s.reports {
-		if id != s.self {
-			stored, _ := k.adoptList(s.own(), r)
-			complete = complete && stored
-			found = append(found, r.Found...)
-		}
-	}
-	if stored, _ := k.adoptList(s.own(), &Report{Inventory: snapshot.Inventory{Missing: found}}); complete && stored {
+	if stored, _ := k.adoptList(s.own(), s.mergeLists(k.o.Found.Snapshots())); stored && len(awaited) == 0 {
 		k.o.Store.SetListUnknown(false)
 	}
+}
+
+// mergeLists returns one report with the lists of the other servers, and with found. The newest snapshot comes first,
+// with its newest hold, because of two entries with one name only the first is adopted.
+func (s *pollResult) mergeLists(found []snapshot.Snapshot) *Report {
+	all := snapshot.Inventory{Missing: slices.Clone(found)}
+	for id, r := range s.reports {
+		if id != s.self {
+			all.Missing = slices.Concat(all.Missing, r.Have, r.Missing, r.Found)
+			all.Ended = append(all.Ended, r.Ended...)
+		}
+	}
+	slices.SortStableFunc(all.Missing, func(a, b snapshot.Snapshot) int {
+		return cmp.Or(cmp.Compare(b.Seq, a.Seq), cmp.Compare(b.HoldSeq, a.HoldSeq))
+	})
+	return &Report{Inventory: all}
 }
 
 func (k *Manager) noteListHolders(servers []record.ServerID) {
