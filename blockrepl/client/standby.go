@@ -148,7 +148,7 @@ type ActivateRequest struct {
 	// the archive.
 	IgnoreArchive bool `json:"ignore_archive,omitempty"`
 	// AcceptLoss reactivates a superseded volume with its own content. Its successor in the other cluster is then
-	// superseded in turn. It also activates a standby whose source has another branch in the archive, or that was found wrong.
+	// superseded in turn. It also activates a standby whose source has another branch in the archive, or that may be wrong.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"` // run the checks, and change nothing
 }

@@ -130,13 +130,17 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	next, b, err := s.decide(ctx, v, reached, &q, incomplete)
 	r = activation(v.Name(), v.UUID(), &next)
 	wrong := f.knownDifference(state)
+	unrepaired := ""
+	if incomplete == errUnchecked.Error() {
+		unrepaired = incomplete
+	} else if wrong == "" {
+		wrong = f.pendingRepair(reached, answered != nil)
+	}
 	doubt := f.doubtBranch(ctx, reached, answered)
-	if why := cmp.Or(doubt, wrong); why != "" && err == nil && !q.AcceptLoss {
+	r.WrongCopies = wrongCopies(state)
+	if why := cmp.Or(doubt, wrong, unrepaired, describeWrongCopies(r.WrongCopies)); why != "" && err == nil && !q.AcceptLoss {
 		err = fault.Because(client.CauseNeedsOverride, finding.Errorf("%w: %s; to go on with the standby's own state of %s: %v",
 			replica.ErrRefused, why, client.FormatTime(r.Time), finding.Run("backup activate", v.Name(), "--accept-loss")))
-	}
-	if wrong == "" && incomplete != errUnchecked.Error() {
-		wrong = f.pendingRepair(state, answered != nil)
 	}
 	if doubt != "" {
 		wrong = strings.TrimPrefix(wrong+"; "+doubt, "; ")
@@ -147,8 +151,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 		incomplete = strings.TrimPrefix(incomplete+"; "+wrong, "; ")
 	}
 	r.Incomplete = incomplete
-	r.WrongBlocks = wrong != "" || incomplete == errUnchecked.Error()
-	r.WrongCopies = wrongCopies(state)
+	r.WrongBlocks = wrong != "" || unrepaired != ""
 	r.Rebuilt = f.restsOnRebuiltManifest(state)
 	r.Share = sharemeta.DormantIn(s.server.Directory().Metadata(), v.UUID())
 	if answered != nil {
@@ -226,6 +229,12 @@ func (s *Service) previewCatchUp(ctx context.Context, v *volume.Volume, f *follo
 	if end != (writers.Moment{}) && !isBehind(&next, end) {
 		next.Has = end
 		next.DirtyInterval = nil
+	}
+	next.Has.Break = x.state.Has.Break
+	if err == nil {
+		if _, err = x.planRepairs(ctx); err == nil {
+			next.Has.Break = 0
+		}
 	}
 	return x, &next, f.whyIncomplete(&next, err)
 }

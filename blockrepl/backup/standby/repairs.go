@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/restore"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -61,6 +62,14 @@ func wrongCopies(s *writers.Standby) (names []string) {
 	return names
 }
 
+// describeWrongCopies words the result of wrongCopies, or returns "" if that is empty.
+func describeWrongCopies(names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return "the standby's snapshots " + units.Some(names, 5) + " may hold wrong blocks"
+}
+
 // proofAfterMove returns the proof to store when the standby reaches the state to. The proven number is forgotten if the
 // source has gone back, because that number would vouch for other records, and hide the breaks among them.
 func proofAfterMove(s *writers.Standby, to writers.Moment) json.RawMessage {
@@ -86,15 +95,9 @@ func (x *session) mayLackRepairs() bool { return isUnchecked(x.state) || x.misse
 // catchUpWithRepairs copies the base that follows a repair at the source. An activation calls it, because an activation
 // cannot wait for the comparison that would mend the standby otherwise.
 func (x *session) catchUpWithRepairs(ctx context.Context) error {
-	if !x.mayLackRepairs() {
-		return nil
-	}
-	plan, err := restore.PlanNewest(ctx, x.a)
-	if err != nil {
+	plan, err := x.planRepairs(ctx)
+	if plan == nil {
 		return err
-	}
-	if plan.Base.From.Seq < x.state.Has.Break || plan.Base.At.Seq < x.missedMending() || !x.gains(plan, false) {
-		return errUnchecked
 	}
 	if err := x.patch(ctx, plan); err != nil {
 		return err
@@ -102,7 +105,22 @@ func (x *session) catchUpWithRepairs(ctx context.Context) error {
 	return x.catchUp(ctx)
 }
 
-// pendingRepair returns a warning for an activation if the standby may lack a repair of its source, or "". hasRead says
+// planRepairs returns the plan that has the source's repairs, or nil and no error if the standby lacks none.
+func (x *session) planRepairs(ctx context.Context) (*restore.Plan, error) {
+	if !x.mayLackRepairs() {
+		return nil, nil
+	}
+	plan, err := restore.PlanNewest(ctx, x.a)
+	if err != nil {
+		return nil, err
+	}
+	if plan.Base.From.Seq < x.state.Has.Break || plan.Base.At.Seq < x.missedMending() || !x.gains(plan, false) {
+		return nil, errUnchecked
+	}
+	return plan, nil
+}
+
+// pendingRepair returns the reason to refuse an activation if the standby may lack a repair of its source, or "". hasRead says
 // that the activation has read the archive. It has then fetched a mended backup, although the state does not show that.
 func (f *follower) pendingRepair(s *writers.Standby, hasRead bool) string {
 	if s.Phase != writers.Following || s.Has.Volume != s.Source.Volume {

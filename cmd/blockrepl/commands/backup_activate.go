@@ -48,7 +48,7 @@ With --json, "incomplete" has the reason, and "wrong_blocks" is set if blocks ma
 A volume is superseded once its standby was activated elsewhere. If you activate a superseded
 volume with --accept-loss, it keeps its own content and accepts writes again. The volume that was
 activated elsewhere is then superseded instead. You also need --accept-loss if the source has
-another branch in the archive than the standby's, or if the daily proof has found wrong blocks.
+another branch in the archive than the standby's, or if the standby may hold wrong blocks.
 
 EXAMPLES:
    blockrepl backup activate --all --dry-run
@@ -58,7 +58,7 @@ EXAMPLES:
 		Flags: withTimeout(adminFlags(dryRunFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "activate every standby"},
 			&cli.BoolFlag{Name: "ignore-archive", Usage: "activate what the standby has now, without the rest of the archive"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "keep the volume's own content, and give up what its successor or another branch has written"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "keep the volume's own content, although it may be wrong, or its successor or another branch has written"},
 		), 24*time.Hour),
 		Action: adminAction(anyArguments, backupActivate),
 	}

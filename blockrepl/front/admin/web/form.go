@@ -162,7 +162,7 @@ var actions = map[string]*action{
 	},
 	"activate": {
 		Verb: "Activate", right: access.ManageArchive, About: "The standby applies the rest of the archive, and becomes an ordinary volume.", Subjects: []string{"volume"},
-		Overrides: []field{ignoreArchive, {Name: "accept-loss", Label: "Keep a superseded volume's own content, and give up what its successor has written"}},
+		Overrides: []field{ignoreArchive, {Name: "accept-loss", Label: "Keep the volume's own content, although it may be wrong, or its successor or another branch has written"}},
 		plan:      planActivate, timeout: 24 * time.Hour,
 	},
 	"activate-all": {
