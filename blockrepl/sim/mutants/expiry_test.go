@@ -27,6 +27,9 @@ var archiveLocks = area{"blockrepl/backup/archive", []mutation{
 	{"use a name whose deletion is in flight", test("TestFrozenPrunerHitsNoLaterBase"), edits{
 		{"s != nil && contains(s.retired, sum)", "false"},
 	}},
+	{"free a name whose deletion has failed", test("TestLateDeletionHitsNoLaterBase/failed_pruning"), edits{
+		{"l.unconfirmed.Store(true)", "l.unconfirmed.Store(false)"},
+	}},
 	{"free a name whose deletion was retried", test("TestLateDeletionHitsNoLaterBase"), edits{
 		{"objstore.NoteRetries(ctx, &l.unconfirmed)", "ctx"},
 	}},

@@ -47,7 +47,10 @@ var sharing = area{"blockrepl", []mutation{
 	{"confirm the gateway of a superseded volume", test("TestShareOfASupersededVolumeIsWithdrawn"), edits{
 		{"(m.move.to != nil || m.volume.Superseded)", "m.move.to != nil"},
 	}},
-	{"serve a waiting client after a rollback", test("TestWaitingClientOfAShareMeetsOnlyItsOwnData"), edits{
+	{"serve a waiting client after a rollback", test("TestShareWithoutConnectionsMayHaveASuspendedClient"), edits{
+		{"return c.checkUnchanged(ctx)", "return nil"},
+	}},
+	{"reuse an earlier share's serial unasked", test("TestWaitingClientOfAShareMeetsOnlyItsOwnData"), edits{
 		{`case c.q.Serial != "" || `, `case `},
 	}},
 	{"forget the clients of a dormant share at its removal", test("TestTargetOfADormantShareIsRefused"), edits{
