@@ -253,7 +253,7 @@ type FromArchiveRequest struct {
 	To     string `json:"to,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
 	// AcceptLoss restores a volume even if its archived description is damaged; the volume's options are then lost. It
-	// also allows a backup that was found wrong.
+	// also allows a backup that may be wrong, or that is older than the requested state.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	// IgnoreSpace restores the volume even if a server lacks the space for its estimated data. FromArchive sets
 	// CheckSpace to its opposite, because a server of 0.6.0 checks an admin's restore only on request.

@@ -35,7 +35,8 @@ type RestoreJobRequest struct {
 	Volume     string `json:"volume,omitempty"`
 	// Options replace those of the backups. They are spelled as in ArchiveVolume.
 	Options map[string]string `json:"options,omitempty"`
-	// AcceptLoss restores a volume whose description is damaged, without its options, or a backup that was found wrong.
+	// AcceptLoss restores a volume whose description is damaged, without its options. It also allows a backup that
+	// may be wrong, or that is older than the requested state.
 	AcceptLoss  bool `json:"accept_loss,omitempty"`
 	IgnoreSpace bool `json:"ignore_space,omitempty"` // restore even if a server lacks the space for the data
 	// WithSnapshots is as in FromArchiveRequest.

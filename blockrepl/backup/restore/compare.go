@@ -283,20 +283,19 @@ func (p *Plan) isProvenSnapshot(h *archive.Manifest) bool {
 	return p.Base.At.Sum == 0 && slices.Contains(h.Proof.Snapshots, p.End.Time)
 }
 
-// Difference returns the difference for which a restore refuses the plan's state, or nil. h is the volume's manifest, or
-// nil. A mended difference does not count against a snapshot's own base, which is the remedy and gets its own comparison.
-func (p *Plan) Difference(h *archive.Manifest) *client.Difference {
-	if d := p.possibleDifference(h); d != nil && (p.Base.At.Sum != 0 || d.IsOpen()) {
-		return d
+// MayBeWrong reports whether a restore refuses the plan's state, because a comparison has found a difference, or its base
+// precedes a repair. h is the volume's manifest, or nil. A mended difference does not count against a snapshot's own base,
+// which is the remedy and gets its own comparison.
+func (p *Plan) MayBeWrong(h *archive.Manifest) bool {
+	if h == nil || p.isProvenSnapshot(h) {
+		return false
 	}
-	return nil
+	d := p.possibleDifference(h)
+	return d != nil && (p.Base.At.Sum != 0 || d.IsOpen()) || p.Base.From.Seq < h.UnjudgedBreak()
 }
 
 // possibleDifference returns the difference that a comparison has found, and that may concern the plan's state, or nil.
 func (p *Plan) possibleDifference(h *archive.Manifest) *client.Difference {
-	if h == nil || p.isProvenSnapshot(h) {
-		return nil
-	}
 	list := h.Proof.Differences
 	last := p.lastNumber()
 	i := slices.IndexFunc(list, func(d client.Difference) bool { return d.IsOpen() && d.Number == uint64(last) })
@@ -307,7 +306,7 @@ func (p *Plan) possibleDifference(h *archive.Manifest) *client.Difference {
 }
 
 // Doubt returns a warning if a comparison or a break shows that the plan's state may be wrong, or "". h is as for
-// Difference.
+// MayBeWrong.
 func (p *Plan) Doubt(h *archive.Manifest) string {
 	if h == nil || p.isProvenSnapshot(h) {
 		return ""

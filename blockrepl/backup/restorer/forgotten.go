@@ -43,9 +43,12 @@ type archivedState struct {
 	Time     int64           `json:"time,string"` // in ns since 1970
 	Epochs   []archive.Epoch `json:"epochs,omitempty"`
 	Forked   bool            `json:"forked,omitempty"` // the state needs a master that vouches for it
+	// Until asks for an objection if the volume has a write after Number, up to this time in ns since 1970.
+	Until int64 `json:"until,omitempty,string"`
 }
 
-// objection says that a server lacks an archived record, or has another snapshot under an archived snapshot's name.
+// objection says that a server lacks an archived record, has a write that the archive lacks, or has another snapshot under
+// an archived snapshot's name.
 type objection struct {
 	Server  string `json:"server,omitempty"`  // "" if there is no objection
 	Leased  bool   `json:"leased,omitempty"`  // the server is a master with a lease, so clients see its state
@@ -64,7 +67,7 @@ func (s *Service) serveForgotten(ctx context.Context, q archivedState) (objectio
 // was cut off and replaced also lacks archived records: those of its successor.
 func confirmedObjection(ctx context.Context, self record.ServerID, v *volume.Volume, q archivedState) objection {
 	o := objectionOf(self, v, q)
-	if o.Server != "" || q.Forked {
+	if o.Server != "" || q.Forked || q.Until != 0 {
 		ctx, cancel := context.WithTimeout(ctx, forgottenWait/2)
 		defer cancel()
 		v.RenewLease(ctx)
@@ -78,6 +81,12 @@ func confirmedObjection(ctx context.Context, self record.ServerID, v *volume.Vol
 }
 
 func objectionOf(self record.ServerID, v *volume.Volume, q archivedState) (o objection) {
+	if q.Until != 0 {
+		if mayHaveWritten(v, q) {
+			o.Server = self.String()
+		}
+		return o
+	}
 	if q.Snapshot == "" && uploader.HasForgotten(v, record.Pos{Seq: q.Number, Sum: q.Sum}, q.Epochs) {
 		return objection{Server: self.String()}
 	}

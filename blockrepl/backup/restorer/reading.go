@@ -66,18 +66,12 @@ func planReading(ctx context.Context, s *server.Server, name, at string, asOf ti
 	if err != nil {
 		return nil, err
 	}
-	if h := plan.from.Manifest; plan.ofClone == nil && plan.Difference(h) != nil {
-		return nil, errDiffers(plan.Doubt(h), plan.from.Volume, q)
+	if plan.loss != nil {
+		return nil, plan.loss
 	}
 	r := &Reading{Plan: plan.Plan, Snapshot: plan.snapshot, Remarks: report.Remarks, planned: plan}
 	if report.Unfinished != "" {
 		r.Remarks = append(r.Remarks, report.Unfinished)
-	}
-	if report.Baseless != "" {
-		r.Remarks = append(r.Remarks, fmt.Sprintf("volume %.8s has no base (full backup) yet, so this backup shows the state from which the volume was restored or activated, without later writes", report.Baseless))
-	}
-	if report.Lost {
-		r.Remarks = append(r.Remarks, "the archive has later writes, but cannot restore them before its next base (full backup)")
 	}
 	return r, nil
 }

@@ -1,7 +1,6 @@
 package restorer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +35,7 @@ func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *inventory.Entr
 		return own, err
 	case covered:
 		return nil, fmt.Errorf("%w; %w", err, unshared)
-	case w.Seq == 0 && w.Time.IsZero() && !e.Unlisted && (e.Manifest == nil || e.Written.Sub(cmp.Or(same.Ended, same.Until)) <= baselessMax):
+	case w.Seq == 0 && w.Time.IsZero() && !e.Unlisted:
 		shared.outdated = true
 		shared.Plan, err = restore.PlanShared(ctx, a, same.Origin)
 		return shared, err

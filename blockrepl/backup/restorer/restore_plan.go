@@ -30,10 +30,6 @@ import (
 // restore of that moment. While the volume has no base (full backup), it plans the state from which the volume began.
 // Goes to: restore.go.
 
-// baselessMax is the greatest age at which a volume without a base (full backup) is restored from the state from which
-// it began. An older volume may have had bases and lost them.
-const baselessMax = 24 * time.Hour
-
 // planned is the plan of a restore, and the archived volume that the plan reads.
 type planned struct {
 	*restore.Plan
@@ -45,6 +41,8 @@ type planned struct {
 	// in Plan are the origin's. outdated is set if the clone may have later writes, which the archive cannot restore yet.
 	ofClone  *archive.TimedPos
 	outdated bool
+	// loss is the refusal that only AcceptLoss overrides, because the state may be wrong, or older than the requested one.
+	loss error
 
 	// series has the snapshots that come back too, and then Plan. It is nil unless the request asks for snapshots. cost
 	// is zero if there are none.
@@ -132,6 +130,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		err = c.History.Confirm(query, &answer, plan.Base.Name)
 	} else if origin, ok := c.History.Fallback(&answer); ok && w.fallsBack(c.Entry(answer.Volume), err) {
 		if plan, err = planOrigin(ctx, a, c, &answer, &origin, err); err == nil {
+			plan.loss = w.checkUnwritten(ctx, a, c.Entry(answer.Volume), &answer, &origin, q)
 			r.Baseless = answer.Volume.String()
 			e = plan.from
 		}
@@ -150,8 +149,8 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	r.ReadBytes = plan.ReadBytes()
 	r.Unfinished = plan.Shortfall()
 	if doubt := plan.Doubt(plan.from.Manifest); doubt != "" && plan.ofClone == nil {
-		if plan.Difference(plan.from.Manifest) != nil && !q.AcceptLoss {
-			return nil, r, errDiffers(doubt, answer.Volume, q)
+		if plan.MayBeWrong(plan.from.Manifest) {
+			plan.loss = errDiffers(doubt, answer.Volume, q)
 		}
 		r.Remarks = append(r.Remarks, doubt)
 	}
@@ -169,15 +168,26 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 			r.Reached = uint64(e.Number)
 		}
 	}
+	plan.loss = cmp.Or(plan.loss, w.checkEnd(ctx, s, plan, q, &r))
+	if plan.loss != nil && !q.AcceptLoss {
+		suspects = append(suspects, answer.Volume)
+		return nil, r, plan.loss
+	}
 	return plan, r, nil
 }
 
-// errDiffers refuses a backup of volume id that a comparison has found wrong. It advises a whole command, because a drill
+// errDiffers refuses a backup of volume id that may be wrong. It advises a whole command, because a drill
 // and the page cannot accept the loss.
 func errDiffers(doubt string, id record.VolumeID, q *client.FromArchiveRequest) error {
-	words := []string{"NEW", "--source", id.String()}
-	if q.To != "" {
-		words = append(words, "--at", q.To)
+	return fault.Because(client.CauseDamaged, finding.Errorf("%w: %s; restore another moment, or this backup as it is: %v",
+		replica.ErrRefused, doubt, finding.Run("backup restore", append(restoreWords(id.String(), q.To, q), "--accept-loss")...)))
+}
+
+// restoreWords returns the arguments of a restore like q, but of that source and moment.
+func restoreWords(source, at string, q *client.FromArchiveRequest) []string {
+	words := []string{"NEW", "--source", source}
+	if at != "" {
+		words = append(words, "--at", at)
 	}
 	if !q.AsOf.IsZero() {
 		words = append(words, "--as-of", q.AsOf.UTC().Format(time.RFC3339Nano))
@@ -185,8 +195,7 @@ func errDiffers(doubt string, id record.VolumeID, q *client.FromArchiveRequest) 
 	if q.WithSnapshots {
 		words = append(words, "--with-snapshots")
 	}
-	return fault.Because(client.CauseDamaged, finding.Errorf("%w: %s; restore another moment, or this backup as it is: %v",
-		replica.ErrRefused, doubt, finding.Run("backup restore", append(words, "--accept-loss")...)))
+	return words
 }
 
 // readCatalog reads as much of the archive's catalog as is needed to resolve name. It leaves out the destination volume
@@ -289,22 +298,12 @@ func (w *wanted) fallsBack(e *inventory.Entry, err error) bool {
 // planOrigin plans the restore of origin, the state from which the volume of archive a began. answer describes that
 // volume, and noBase is the error of its own plan.
 func planOrigin(ctx context.Context, a *archive.Archive, c *inventory.Catalog, answer, origin *terms.Answer, noBase error) (*planned, error) {
-	e := c.Entry(answer.Volume)
-	began := answer.Content.Time
-	seen, err := inventory.Seen(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	if max(seen.Sub(began), e.Written.Sub(began)) > baselessMax {
-		return nil, finding.Errorf("%w; to restore the state with which the volume was restored or activated at %s, without any later write: %v",
-			noBase, client.FormatTime(began), finding.Run("backup restore", "NEW", "--source", fmt.Sprintf("%.8s", origin.Volume), "--at", cmp.Or(origin.Snapshot, fmt.Sprint(origin.Number))))
-	}
 	w := wanted{Moment: client.Moment{Seq: uint64(origin.Number)}, snapshot: origin.Snapshot}
 	plan, err := w.plan(ctx, &archive.Archive{Store: a.Store, Key: a.Key, Volume: origin.Volume}, c.Entry(origin.Volume))
 	if err != nil {
 		return nil, fmt.Errorf("%w, and the state of its source %.8s from which the volume began cannot be restored: %w", noBase, origin.Volume, err)
 	}
-	plan.size = max(plan.size, e.Size)
+	plan.size = max(plan.size, c.Entry(answer.Volume).Size)
 	return plan, nil
 }
 

@@ -82,7 +82,7 @@ func (s *Service) planSnapshots(ctx context.Context, q *client.FromArchiveReques
 	for _, stage := range plan.snapshotStages() {
 		// The stage of a clone may read the origin's backups, whose numbers mean nothing in the clone's manifest.
 		if stage.Manifest.Volume == plan.from.Volume && stage.Doubt(plan.from.Manifest) != "" {
-			if stage.Difference(plan.from.Manifest) != nil && !q.AcceptLoss {
+			if stage.MayBeWrong(plan.from.Manifest) && !q.AcceptLoss {
 				return errDiffers("snapshot "+stage.Snapshot.Name+": "+stage.Doubt(plan.from.Manifest), plan.from.Volume, q)
 			}
 			doubted = append(doubted, stage.Snapshot.Name)

@@ -403,7 +403,8 @@ func TestActivationFetchesWhatTheSourceHasJustMended(t *testing.T) {
 			return err == nil && len(e.Manifest.Proof.Differences) > 0 && !e.Manifest.Proof.Differs()
 		})
 		b.faults(archivetest.Faults{})
-		b.activate(client.ActivateRequest{All: true})
+		b.activateAll(client.ActivateRequest{DryRun: true})
+		b.activateAll(client.ActivateRequest{})
 		b.want("db", "", row(1, 7))
 	})
 }
@@ -431,13 +432,16 @@ func (w *provenWorld) outvoteWithoutABase() {
 	w.b.awaitSameRecord(w.a, "db")
 }
 
-func TestRestoreWarnsOfABaseFromBeforeABreak(t *testing.T) {
+func TestRestoreFromABaseBeforeABreakNeedsAcceptLoss(t *testing.T) {
 	proven(t, 1, 24*time.Hour, func(w *provenWorld, a, _ *site) {
 		w.outvoteWithoutABase()
-		plan, err := restore.PlanNewest(w.t.Context(), w.archive())
-		a.must(plan, err)
-		if got := plan.Doubt(plan.Manifest); !strings.Contains(got, "precedes the repair") {
-			t.Errorf("the restore warns %q", got)
+		q := client.FromArchiveRequest{Volume: "db"}
+		if _, err := a.operator().PlanRestore(w.t.Context(), "new", q); !client.IsRefusal(err) || !strings.Contains(err.Error(), "precedes the repair") {
+			t.Errorf("got %v, want a refusal", err)
+		}
+		q.AcceptLoss = true
+		if r, err := a.operator().PlanRestore(w.t.Context(), "new", q); err != nil || !strings.Contains(strings.Join(r.Remarks, ""), "precedes the repair") {
+			t.Errorf("with the flag: got %+v, %v; want a warning", r, err)
 		}
 	})
 }
@@ -466,7 +470,10 @@ func TestActivationNamesABreakWithoutReadingTheArchive(t *testing.T) {
 		w.outvoteWithoutABase()
 		b.faults(storeGone)
 		for _, dryRun := range []bool{true, false} {
-			if r := b.activate(client.ActivateRequest{All: true, DryRun: dryRun}); !strings.Contains(r[0].Incomplete, "has repaired blocks") || !strings.HasPrefix(wording.ActivationWarning(r[0]), "some blocks may be wrong") {
+			if r := b.activate(client.ActivateRequest{All: true, DryRun: dryRun}); r[0].Outcome != client.OutcomeRefused || !strings.Contains(r[0].Failure, "has repaired blocks") {
+				t.Errorf("dry run %v: got %+v, want a refusal", dryRun, r)
+			}
+			if r := b.activate(client.ActivateRequest{All: true, DryRun: dryRun, AcceptLoss: true}); !strings.Contains(r[0].Incomplete, "has repaired blocks") || !strings.HasPrefix(wording.ActivationWarning(r[0]), "some blocks may be wrong") {
 				t.Errorf("dry run %v: got %+v", dryRun, r)
 			}
 		}
@@ -483,9 +490,12 @@ func TestWrongSnapshotStaysUntilItCanBeRestoredAndKeepsItsHold(t *testing.T) {
 		time.Sleep(time.Minute)
 		b.want("db", "s", row(1, 9))
 		w.await("a warning of the activation", func() bool {
-			r, _ := b.operator().Activate(w.t.Context(), client.ActivateRequest{All: true, DryRun: true})
+			r, _ := b.operator().Activate(w.t.Context(), client.ActivateRequest{All: true, DryRun: true, AcceptLoss: true})
 			return strings.Contains(strings.Join(r.Warnings, ""), "snapshots s of db may hold wrong blocks")
 		})
+		if r := b.activate(client.ActivateRequest{All: true}); !strings.Contains(r[0].Failure, "snapshots s may hold wrong blocks") {
+			t.Fatalf("an activation without the flag: got %+v, want a refusal", r)
+		}
 		w.unreadable.Store(nil)
 		b.faults(archivetest.Faults{Slow: time.Second})
 		wrong, missed := b.snapshots("db")["s"].Seq, 0

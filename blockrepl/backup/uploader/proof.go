@@ -267,7 +267,7 @@ func (a *Archiver) looksForLaterBase(base archive.BaseName) bool {
 
 // judgeEarlierBase notes a difference if the moments before a break are wrong. The base after a break inherits nothing, and so
 // would mend a difference in silence. An error asks for another attempt. If the earlier base cannot be compared at all,
-// restores of those moments keep their warning.
+// restores of those moments keep needing --accept-loss.
 func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, at record.Pos, measured *restore.Measurement, now time.Time) error {
 	earlier, ok := a.up.Proof().BaseName()
 	broken := a.v.LastBreak()
@@ -283,7 +283,7 @@ func (a *Archiver) judgeEarlierBase(ctx context.Context, base archive.BaseName, 
 	var c *archive.Comparison
 	if err == nil {
 		defer plan.PinIfSlow(ctx, a.proofPinner())()
-		measured.Thorough = true // the result ends the warnings of restores
+		measured.Thorough = true // the result ends the refusals of restores
 		c, err = plan.Compare(ctx, measured, false)
 	}
 	a.proving.judgings++

@@ -1,21 +1,33 @@
 package mutants
 
-// momentsOfClients holds the rules by which the product's own clients keep the snapshot that they have opened.
-var momentsOfClients = area{"blockrepl", []mutation{
+// moments holds the rules by which a reader gets no other state than it has asked for.
+var moments = area{"blockrepl", []mutation{
+	{"give the state before a gap as the newest", test("TestNewestStateBehindAGapIsNotReplacedByAnOlderOne"), edits{
+		{"	case r.Lost:\n\t\treturn errOlder", "	case false:\n\t\treturn errOlder"},
+	}},
+	{"restore a time without its unsent writes", test("TestTimeAfterTheEndOfABackupIsNotReplacedByThatEnd"), edits{
+		{"written = h.Time <= q.Until", "written = false"},
+	}},
+	{"give the origin of a written volume as its state", test("TestVolumeWithoutABaseIsRestoredFromItsOrigin"), edits{
+		{"r.Seq > after && r.Kind.ChangesImage()", "false"},
+	}},
+	{"restore unasked from a base before a break", test("TestRestoreFromABaseBeforeABreakNeedsAcceptLoss"), edits{
+		{" || p.Base.From.Seq < h.UnjudgedBreak()", ""},
+	}},
 	{"reconnect a disk by its snapshot's name", test("TestDiskNeverReachesTheNextSnapshotOfItsName"), edits{
-		{"NumberOf(s.resolved.Description), ", ""},
+		{"CheckNumber(NumberOf(s.resolved.Description), ", `CheckNumber("", `},
 	}},
 	{"reconnect a device by its snapshot's name", test("TestDeviceNeverReachesTheNextSnapshotOfItsName"), edits{
-		{"a.pin = client.NumberOf(conn.info.Description)", ""},
+		{"a.pin = cmp.Or(a.pin, number)", ""},
 	}},
 }}
 
-// momentsOfOthers holds the rules by which a server keeps other clients at the snapshot that they have opened.
-var momentsOfOthers = area{"cmd/blockrepl/daemon", []mutation{
+// openMoments holds the rules by which a server keeps an NBD client at the snapshot that it has opened.
+var openMoments = area{"cmd/blockrepl/daemon", []mutation{
 	{"reconnect a process by its snapshot's name", test("TestProcessNeverReachesTheNextSnapshotOfItsName"), edits{
-		{"	v.Export.At = first.Export.At\n", "	v.Export.Reconnects = false\n"},
+		{"t.Number = cmp.Or(t.Number, number)", "t.Number = cmp.Or(t.Number)"},
 	}},
 	{"admit a client that reconnects by a snapshot's name", test("TestClientThatReconnectsOpensAnEarlierMomentOnlyByAFixedName"), edits{
-		{"want.Reconnects && client.ValidSnapshot(want.At) ||", ""},
+		{"if !mayBeReused && !moves {", "if !moves {"},
 	}},
 }}

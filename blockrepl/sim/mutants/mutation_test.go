@@ -8,7 +8,7 @@ type area struct {
 }
 
 // areas are all rules that are broken.
-var areas = []area{outcomes, buckets, proving, promising, throttling, detours, jams, pacing, names, quotas, walls, certificates, localUsers, limitedDoors, shell, door, fixedNames, momentsOfClients, momentsOfOthers, replica, roster, rosterUse, image, summing, sumsFiles, sumsUse, freeing, holds, keepingHeld, clusterTime, timeOrder, scheduling, disks, wire, journal, snapshotTransfer, healing, relocating, lastBytes, foundImages, diskStores, following, absences, standby, expiry, archiveLocks, verifyingBackups, layering, storing, objectStores, retaining, breaks, repairs, copying, changedBlocks, sharing}
+var areas = []area{outcomes, buckets, proving, promising, throttling, detours, jams, pacing, names, quotas, walls, certificates, localUsers, limitedDoors, shell, door, fixedNames, moments, openMoments, replica, roster, rosterUse, image, summing, sumsFiles, sumsUse, freeing, holds, keepingHeld, clusterTime, timeOrder, scheduling, disks, wire, journal, snapshotTransfer, healing, relocating, lastBytes, foundImages, diskStores, following, absences, standby, expiry, archiveLocks, verifyingBackups, layering, storing, objectStores, retaining, breaks, repairs, copying, changedBlocks, sharing}
 
 // mutation breaks one rule.
 type mutation struct {

@@ -78,7 +78,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive (with a TIME: had that name at that time), or has this uuid; NAME@SNAPSHOT is one of its snapshots (default: VOLUME)"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all, the backups were made by the cluster `NAME` (default: this one, or the archive's only one)"},
 			&cli.BoolFlag{Name: "with-snapshots", Usage: "bring back the named snapshots too, as snapshots"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged, without the snapshots that the archive cannot supply, and with a backup that was found wrong"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged, without the snapshots that the archive cannot supply, and with a backup that may be wrong or lacks later writes"},
 			volumesOnlyFlag(),
 			ignoreSpaceFlag(),
 			noMajorityFlag(),

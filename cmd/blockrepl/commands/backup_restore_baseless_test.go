@@ -21,6 +21,7 @@ func restoredWithoutBase(old operator) (o operator, source string) {
 	o.bucket.SetFaults(archivetest.Faults{NoChunks: true}, 0)
 	o.do("backup restore db --at monday", 0, "db holds")
 	o.do("backup restore copy --source "+source+"@monday", 0, "copy holds")
+	o.settle() // in which the servers begin to send the records
 	o.put("db", 0, "wednesday's")
 	o.settle()
 	return o, source
@@ -40,8 +41,14 @@ func TestVolumeWithoutABaseIsRestoredFromItsOrigin(t *testing.T) {
 					o.bucket.Lose(id+"/records/", func(all []string) []string { return all })
 				}
 				note := id[:8] + " has no base (full backup) in the archive, so this is the state from which it began: that of " + source
-				o.do("backup restore db --dry-run", 0, note)
-				o.do("backup restore --all db copy --cluster second", 0, note)
+				if hasHead { // the archive shows that db was written to
+					for _, unasked := range []string{"db --dry-run", "db", "--all db --cluster second"} {
+						o.do("backup restore "+unasked, term.ExitError, "blockrepl backup restore NEW --source "+source+" --at monday")
+					}
+				}
+				o.do("backup restore copy --dry-run", 0, "has no base (full backup) in the archive")
+				o.do("backup restore db --dry-run --accept-loss", 0, note)
+				o.do("backup restore --all db copy --cluster second --accept-loss", 0, note)
 				o.want("db", 0, "monday's")
 				o.want("copy", 0, "monday's")
 
