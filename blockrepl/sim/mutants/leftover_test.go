@@ -41,6 +41,9 @@ var lastBytes = area{"blockrepl", []mutation{
 	{"trust the list of a copy that lacks the list", test("TestTwoCopiesWithoutTheListDoNotVouchForEachOther"), edits{
 		{"stored && whole && !r.ListUnknown", "stored && whole"},
 	}},
+	{"recover the list of snapshots before all have answered", test("TestRemovedSnapshotDoesNotTakeTheNameOfALaterOne"), edits{
+		{"if len(awaited) > 0 {", "if false {"},
+	}},
 	{"call a snapshot lost while its replaced holder is off", test("TestSnapshotIsNotLostWhileItsReplacedHolderIsOff"), edits{
 		{"r.Err != nil && v.host.Links.Knows(r.From)", "false"},
 	}},

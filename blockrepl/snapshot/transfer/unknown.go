@@ -16,8 +16,8 @@ import (
 // complete list. Does: rebuilds the list from the outdated and former copies. Goes to: the store of snapshots.
 
 // recoverList acts only if no copy in sync knows the list. An outdated list may bring a removed snapshot back, but
-// without it the last content of a snapshot would be discarded unnoticed. The list counts as known again once every
-// server that may have a list has sent it.
+// without it the last content of a snapshot would be discarded unnoticed. It waits until every server that may have a
+// list has sent it, because a removed snapshot would otherwise take the name of a later one.
 func (k *Manager) recoverList(ctx context.Context, s *pollResult) {
 	if !s.noCopyInSyncKnowsList() {
 		k.noteListHolders(nil)
@@ -27,7 +27,10 @@ func (k *Manager) recoverList(ctx context.Context, s *pollResult) {
 	unread, absent := k.unreadCopies(ctx, s)
 	awaited := slices.Concat(s.silent(s.own().Copies), roster.Without(unread, s.own().Copies...), absent)
 	k.noteListHolders(awaited)
-	if stored, _ := k.adoptList(s.own(), s.mergeLists(k.o.Found.Snapshots())); stored && len(awaited) == 0 {
+	if len(awaited) > 0 {
+		return
+	}
+	if stored, _ := k.adoptList(s.own(), s.mergeLists(k.o.Found.Snapshots())); stored {
 		k.o.Store.SetListUnknown(false)
 	}
 }

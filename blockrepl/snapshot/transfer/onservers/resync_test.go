@@ -146,3 +146,31 @@ func TestTwoCopiesWithoutTheListDoNotVouchForEachOther(t *testing.T) {
 		}
 	})
 }
+
+// Bug: an outdated copy brought a removed snapshot back, and the later snapshot of that name was then discarded.
+func TestRemovedSnapshotDoesNotTakeTheNameOfALaterOne(t *testing.T) {
+	inLab(t, keepLittle, func(l *lab) {
+		l.write(0, 8192)
+		l.take(0, "nightly")
+		l.wantAll(2)
+		l.exclude(2)
+		l.remove(0, "nightly")
+		l.write(0, 8192)
+		l.take(0, "nightly")
+		l.Hide(0, "inventory")
+		l.renew(1)
+		l.Must(l.Promote(1, replica.Promote{}))
+		l.Await(1, "leading", func(s client.VolumeStatus) bool { return s.Role == "master" && len(s.InSync) == 2 })
+		l.Stop(0, false)
+		l.Must(nil, l.Forget(1, "a", true))
+		l.Start(2)
+		l.Await(1, "naming a", func(s client.VolumeStatus) bool { return strings.Contains(s.Reason, "only a may have their list") })
+		time.Sleep(time.Minute) // virtual time, in which b could fetch the snapshot of c
+		l.Start(0)
+		l.awaitInSync(1, 0)
+		l.awaitInSync(1, 2)
+		for i := range 3 {
+			l.wantAll(i)
+		}
+	})
+}
