@@ -49,6 +49,11 @@ type Manifest struct {
 	Rebuilt record.Seq `json:"rebuilt,omitempty"`
 }
 
+// Forgets reports whether h was rebuilt, and so may have forgotten that the state after the record seq is wrong. h may be nil.
+func (h *Manifest) Forgets(seq record.Seq) bool {
+	return h != nil && h.Rebuilt != 0 && !h.Proof.BeginsBy(seq)
+}
+
 // Epoch marks the record at which one master's leadership began.
 type Epoch struct {
 	Epoch record.Epoch `json:"epoch"`

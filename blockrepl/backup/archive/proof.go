@@ -211,8 +211,17 @@ func (u *Uploader) ChangeProof(now time.Time, change func(*Proof)) {
 	u.proof.Serial = max(u.proof.Serial+1, now.UnixNano())
 }
 
-// HasUnstoredDifferences reports whether the proof has a difference, or the repair of one, that the stored manifest lacks.
-func (u *Uploader) HasUnstoredDifferences() bool {
+// Forgets is Manifest.Forgets of the stored manifest. It and OwesProof are safe for concurrent use.
+func (u *Uploader) Forgets(seq record.Seq) bool { return u.lastStored.Load().Forgets(seq) }
+
+// OwesProof reports whether the stored manifest was rebuilt, and lacks a proof without which restores refuse a state.
+func (u *Uploader) OwesProof() bool {
+	h, p := u.lastStored.Load(), u.Proof()
+	return h != nil && h.Rebuilt != 0 && (h.Proof.Earliest != p.Earliest || !slices.Equal(h.Proof.Snapshots, p.Snapshots))
+}
+
+// HasUnstoredVerdicts reports whether the stored manifest lacks a difference, the repair of one, or an owed proof.
+func (u *Uploader) HasUnstoredVerdicts() bool {
 	p := u.Proof()
 	if u.stored == nil {
 		return len(p.Differences) > 0
@@ -222,7 +231,7 @@ func (u *Uploader) HasUnstoredDifferences() bool {
 			return old.Snapshot == d.Snapshot && old.First == d.First && old.Found.Equal(d.Found) && old.Mended.Equal(d.Mended)
 		})
 	}
-	return u.stored.Proof.Serial < p.Serial && slices.ContainsFunc(p.Differences, isNew)
+	return u.stored.Proof.Serial < p.Serial && (slices.ContainsFunc(p.Differences, isNew) || u.OwesProof())
 }
 
 // Mending tells a new base what a comparison has found wrong in the last one.

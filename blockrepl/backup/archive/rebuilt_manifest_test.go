@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/retention"
 )
 
-func TestRestoreWarnsOfWhatARebuiltManifestHasForgotten(t *testing.T) {
+func TestRestoreRefusesWhatARebuiltManifestHasForgotten(t *testing.T) {
 	for name, spoil := range map[string]func(m *storetest.MemoryStore, name string){
 		"cold":    func(m *storetest.MemoryStore, name string) { m.Cold = map[string]bool{name: true} },
 		"lost":    func(m *storetest.MemoryStore, name string) { delete(m.Objects, name) },
@@ -32,8 +32,8 @@ func TestRestoreWarnsOfWhatARebuiltManifestHasForgotten(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := p.Doubt(p.Manifest); strings.Contains(got, "rebuilt") != (seq < w.Commit) {
-				t.Errorf("%s: a restore to number %d of %d warns %q", name, seq, w.Commit, got)
+			if got := p.Doubt(p.Manifest); strings.Contains(got, "rebuilt") != (seq < w.Commit) || p.MayBeWrong(p.Manifest) != (seq < w.Commit) {
+				t.Errorf("%s: a restore to number %d of %d says %q, and refuses: %v", name, seq, w.Commit, got, p.MayBeWrong(p.Manifest))
 			}
 		}
 	}

@@ -66,6 +66,8 @@ type Uploader struct {
 	// OnSegment, if set, is called in order for each log segment that Send has appended, with the size of its object.
 	OnSegment func(segment LogSegment, bytes int64)
 
+	lastStored atomic.Pointer[Manifest] // stored, for other goroutines; it outlasts the loss of the manifest
+
 	manifest *Manifest // reconciled with the stored segments; nil before the first Refresh
 	stored   *Manifest // as stored; nil if the store has none
 	object   []byte    // encoding of stored
@@ -127,6 +129,7 @@ func (u *Uploader) refresh(ctx context.Context) error {
 	} else if err == nil {
 		if h, err = u.Archive.openManifest(object); err == nil {
 			u.stored = h.clone()
+			u.lastStored.Store(u.stored)
 		}
 	}
 	if errors.Is(err, objstore.ErrMissing) || errors.Is(err, objstore.ErrCorrupt) {
@@ -318,6 +321,7 @@ func (u *Uploader) store(ctx context.Context, h *Manifest) error {
 	}
 	u.object = object
 	u.stored = h.clone()
+	u.lastStored.Store(u.stored)
 	u.tag = tag
 	u.take(h.clone())
 	return nil

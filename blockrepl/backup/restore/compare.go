@@ -283,15 +283,20 @@ func (p *Plan) isProvenSnapshot(h *archive.Manifest) bool {
 	return p.Base.At.Sum == 0 && slices.Contains(h.Proof.Snapshots, p.End.Time)
 }
 
-// MayBeWrong reports whether a restore refuses the plan's state, because a comparison has found a difference, or its base
-// precedes a repair. h is the volume's manifest, or nil. A mended difference does not count against a snapshot's own base,
-// which is the remedy and gets its own comparison.
+// MayBeWrong reports whether a restore refuses the plan's state, because a comparison has found a difference, its base
+// precedes a repair, or the archive has forgotten both. h is the volume's manifest, or nil. A mended difference does not
+// count against a snapshot's own base, which is the remedy and gets its own comparison.
 func (p *Plan) MayBeWrong(h *archive.Manifest) bool {
 	if h == nil || p.isProvenSnapshot(h) {
 		return false
 	}
 	d := p.possibleDifference(h)
-	return d != nil && (p.Base.At.Sum != 0 || d.IsOpen()) || p.Base.From.Seq < h.UnjudgedBreak()
+	return d != nil && (p.Base.At.Sum != 0 || d.IsOpen()) || p.Base.From.Seq < h.UnjudgedBreak() || p.isForgotten(h)
+}
+
+// isForgotten reports whether the plan's base is older than the rebuilt manifest h, and no later proof covers the state.
+func (p *Plan) isForgotten(h *archive.Manifest) bool {
+	return p.Base.At.Seq <= h.Rebuilt && h.Forgets(p.lastNumber())
 }
 
 // possibleDifference returns the difference that a comparison has found, and that may concern the plan's state, or nil.
@@ -317,8 +322,8 @@ func (p *Plan) Doubt(h *archive.Manifest) string {
 	if broken := h.UnjudgedBreak(); p.Base.From.Seq < broken {
 		return fmt.Sprintf("this moment may hold wrong blocks: its base (full backup) precedes the repair of a copy at number %d, and has not been compared with the volume since", broken)
 	}
-	if provenSince := h.Proof.BeginsBy(p.lastNumber()); h.Rebuilt != 0 && p.Base.At.Seq <= h.Rebuilt && !provenSince {
-		return "check the restored data: the volume's manifest had to be rebuilt, so the archive no longer knows whether this moment was found wrong or was abandoned"
+	if p.isForgotten(h) {
+		return "this moment may hold wrong blocks: the volume's manifest had to be rebuilt, so the archive no longer knows whether it was found wrong or was abandoned"
 	}
 	return ""
 }

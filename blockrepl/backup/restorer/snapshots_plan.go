@@ -91,7 +91,7 @@ func (s *Service) planSnapshots(ctx context.Context, q *client.FromArchiveReques
 		with.FirstSizeBytes = min(with.FirstSizeBytes, stage.Snapshot.Size)
 	}
 	if len(doubted) > 0 {
-		with.Notes = append(with.Notes, "these snapshots may hold wrong blocks, because the backup was found to differ from its volume: "+units.Some(doubted, namedMax))
+		with.Notes = append(with.Notes, "these snapshots may hold wrong blocks: "+units.Some(doubted, namedMax))
 	}
 	if len(with.Names) == 0 {
 		return nil

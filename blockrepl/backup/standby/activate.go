@@ -47,8 +47,6 @@ type activated struct {
 	Lacks []string `json:"lacks,omitempty"` // the source's snapshots of which the standby has no copy
 	// WrongCopies lists the snapshots whose copies have differed, and have not been proven since.
 	WrongCopies []string `json:"wrong_copies,omitempty"`
-	// Rebuilt is set if the source's manifest was rebuilt, and no proof covers the standby's state.
-	Rebuilt bool `json:"rebuilt,omitempty"`
 	// Renamed is the source's name, if CheckName has prevented the activation.
 	Renamed string `json:"renamed,omitempty"`
 }
@@ -93,7 +91,6 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 		return r, fmt.Errorf("%w: volume %s is no standby", replica.ErrRefused, v.Name())
 	case state.Phase == writers.Active, state.Phase == writers.Activating:
 		r = activation(v.Name(), v.UUID(), state)
-		r.Rebuilt = state.Rebuilt.Includes(state.Has)
 		r.Already = state.Phase == writers.Active
 		r.Share = sharemeta.DormantIn(s.server.Directory().Metadata(), v.UUID())
 		if q.DryRun {
@@ -136,6 +133,9 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	} else if wrong == "" {
 		wrong = f.pendingRepair(reached, answered != nil)
 	}
+	if wrong == "" && f.restsOnRebuiltManifest(reached) {
+		wrong = "the source's manifest had to be rebuilt, so the archive no longer knows whether the standby's state was found wrong or was abandoned"
+	}
 	doubt := f.doubtBranch(ctx, reached, answered)
 	r.WrongCopies = wrongCopies(state)
 	if why := cmp.Or(doubt, wrong, unrepaired, describeWrongCopies(r.WrongCopies)); why != "" && err == nil && !q.AcceptLoss {
@@ -152,7 +152,6 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	}
 	r.Incomplete = incomplete
 	r.WrongBlocks = wrong != "" || unrepaired != ""
-	r.Rebuilt = f.restsOnRebuiltManifest(state)
 	r.Share = sharemeta.DormantIn(s.server.Directory().Metadata(), v.UUID())
 	if answered != nil {
 		r.Lacks = answered.lacking()
@@ -220,6 +219,7 @@ func (s *Service) previewCatchUp(ctx context.Context, v *volume.Volume, f *follo
 	if x.source.Described {
 		next.Source.Removed = !x.source.Removed.IsZero()
 	}
+	next.Rebuilt = rebuiltAfter(x.state, x.source.Manifest)
 	abandoned, err := x.isAbandoned(ctx, next.Has)
 	if err != nil {
 		return x, &next, f.whyIncomplete(&next, err)

@@ -2,7 +2,6 @@ package standby_test
 
 import (
 	"context"
-	"fmt"
 	"io/fs"
 	"strings"
 	"sync/atomic"
@@ -62,6 +61,25 @@ func TestBackupWaitVouchesOnlyAfterALossIsMended(t *testing.T) {
 	}
 }
 
+func TestBackupWaitVouchesForASnapshotFromBeforeALostManifest(t *testing.T) {
+	(&world{tune: rareAudits}).begin(t, 1, 2, func(w *world) {
+		a := w.a
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0)
+		w.await("the backup", a.vouches)
+		a.put(disk, 2, 0)
+		a.snapshot(disk, client.SnapshotRequest{Name: "s"})
+		a.put(disk, 3, 0)
+		w.await("the backup of the snapshot", a.vouches)
+		a.killAll()
+		w.loseAll("heads/")
+		a.startAll()
+		w.await("the mended backup", a.vouches)
+		a.wantRestored(disk, "s", row(2))
+		a.wantRestored(disk, "", row(3))
+	})
+}
+
 func TestSnapshotIsUnprovenUntilItsBaseIsCompared(t *testing.T) {
 	var allowed atomic.Value // the only server that may read checksums
 	w := &world{tune: func(s *site, o *server.Options) {
@@ -92,7 +110,7 @@ func TestSnapshotIsUnprovenUntilItsBaseIsCompared(t *testing.T) {
 	})
 }
 
-func TestActivationWarnsOfARebuiltManifestAfterARestart(t *testing.T) {
+func TestActivationRefusesARebuiltManifestAfterARestart(t *testing.T) {
 	withStandby(t, 1, func(a, b *site) {
 		a.killAll()
 		a.w.loseAll("heads/")
@@ -105,9 +123,15 @@ func TestActivationWarnsOfARebuiltManifestAfterARestart(t *testing.T) {
 		b.faults(storeGone)
 		b.startAll()
 		b.volume(disk)
-		r, err := b.operator().Activate(b.w.t.Context(), client.ActivateRequest{All: true, IgnoreArchive: true})
-		if err != nil || !strings.Contains(fmt.Sprint(r.Warnings), "had to be rebuilt") {
-			b.w.t.Errorf("got %+v, %v", r, err)
+		q := client.ActivateRequest{All: true, IgnoreArchive: true}
+		for _, q.DryRun = range []bool{true, false} {
+			if r := b.activate(q)[0]; !strings.Contains(r.Failure, "had to be rebuilt") {
+				b.w.t.Errorf("%+v: got %+v", q, r)
+			}
+		}
+		q.AcceptLoss = true
+		if r := b.activate(q)[0]; r.Failure != "" || !r.WrongBlocks {
+			b.w.t.Errorf("with the loss accepted: got %+v", r)
 		}
 	})
 }

@@ -48,19 +48,20 @@ const disk = "db"
 // play is one seed.
 type play struct {
 	*world
-	from, to *site // the source's, and the standby's
-	size     int64
-	stamp    uint16
-	states   []state           // that the present source has had
-	taken    map[string]stamps // the content of every snapshot
-	kept     []string          // the source's snapshots
-	had      uint64            // the highest number that the standby has shown
-	lossy    bool              // the store has lost objects during this leg
-	ledger   *ledger
-	mishap   func()   // strikes now and then, unless it is nil
-	rotted   int64    // counts the blocks that have rotted unnoticed, and that a base may have read
-	spoiled  []string // the snapshots that a changed image may have cost
-	seen     map[string]int
+	from, to     *site // the source's, and the standby's
+	size         int64
+	stamp        uint16
+	states       []state           // that the present source has had
+	taken        map[string]stamps // the content of every snapshot
+	kept         []string          // the source's snapshots
+	had          uint64            // the highest number that the standby has shown
+	lossy        bool              // the store has lost objects during this leg
+	lostManifest bool              // it has lost a manifest, in this leg or before
+	ledger       *ledger
+	mishap       func()   // strikes now and then, unless it is nil
+	rotted       int64    // counts the blocks that have rotted unnoticed, and that a base may have read
+	spoiled      []string // the snapshots that a changed image may have cost
+	seen         map[string]int
 }
 
 // state is a content that the source got with a record in (after, through].
@@ -280,6 +281,7 @@ func (p *play) lose() {
 		return lost
 	})
 	p.lossy = true
+	p.lostManifest = p.lostManifest || dir == "heads/"
 }
 
 // ambush waits for a stretch that has written something, and returns the index of the standby's master, or -1.
@@ -384,7 +386,9 @@ func (p *play) disaster() {
 }
 
 // activation repeats the command until the volume is active. Only a standby without a first copy may need the store.
+// If the store has lost the manifest, the first refusal may be for that reason.
 func (p *play) activation() (a client.Activation) {
+	q := client.ActivateRequest{All: true}
 	p.await("an activation", func() bool {
 		var before *writers.Standby
 		if v := p.to.leader(disk); v == nil && len(p.from.running()) > 0 && p.had == 0 { // it may have no standby yet
@@ -393,7 +397,11 @@ func (p *play) activation() (a client.Activation) {
 		} else if v != nil {
 			before = v.Standby()
 		}
-		r, err := p.to.operator().Activate(p.t.Context(), client.ActivateRequest{All: true})
+		r, err := p.to.operator().Activate(p.t.Context(), q)
+		if err == nil && p.lostManifest && !q.AcceptLoss && strings.Contains(r.Volumes[0].Failure, "had to be rebuilt") {
+			q.AcceptLoss = true
+			return false
+		}
 		if err == nil && r.Volumes[0].Failure == "" {
 			if a = r.Volumes[0]; before != nil && before.DirtyInterval != nil && a.Number == uint64(before.Has.Seq) {
 				p.note(map[bool]string{true: "an activation in a copy", false: "an activation in a replay"}[before.DirtyInterval.From == writers.Moment{}])

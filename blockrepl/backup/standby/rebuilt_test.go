@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -31,17 +30,15 @@ func TestStandbyStoresWhichStatesRestOnARebuiltManifest(t *testing.T) {
 	}
 }
 
-func TestActivationWarnsOfARebuiltManifestUntilAProof(t *testing.T) {
+func TestStandbyRestsOnARebuiltManifestUntilAProof(t *testing.T) {
 	var f follower
 	for _, c := range []struct {
 		rebuilt, proven, has record.Seq
-		warnings             int
-	}{{7, 0, 7, 1}, {7, 0, 9, 1}, {7, 9, 8, 1}, {0, 0, 7, 0}, {7, 9, 9, 0}, {7, 9, 20, 0}, {7, 3, 7, 0}} {
+		want                 bool
+	}{{7, 0, 7, true}, {7, 0, 9, true}, {7, 9, 8, true}, {0, 0, 7, false}, {7, 9, 9, false}, {7, 9, 20, false}, {7, 3, 7, false}} {
 		f.proof.noteManifest(&archive.Manifest{Rebuilt: c.rebuilt, Proof: archive.Proof{Earliest: c.proven}})
-		result := activated{Rebuilt: f.restsOnRebuiltManifest(&writers.Standby{Has: writers.Moment{Seq: c.has}})}
-		a := activating{q: new(client.ActivateRequest), results: map[record.VolumeID]activated{{}: result}}
-		if got := a.report().Warnings; len(got) != c.warnings {
-			t.Errorf("%+v: got %q", c, got)
+		if got := f.restsOnRebuiltManifest(&writers.Standby{Has: writers.Moment{Seq: c.has}}); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
 		}
 	}
 }

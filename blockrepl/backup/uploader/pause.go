@@ -56,11 +56,11 @@ func (a *Archiver) decidePause(now time.Time) {
 func (a *Archiver) isPaused() bool { return a.pause.Load() != nil }
 
 // mustCorrect reports whether the archive has yet to learn that a backup may be wrong, because of a break, a difference,
-// a history that the volume has left, a fork, or a lost manifest. Restores warn only of what the archive knows, so this
+// a history that the volume has left, a fork, or a lost manifest. Restores refuse only what the archive knows, so this
 // round must upload.
 func (a *Archiver) mustCorrect() bool {
 	end, _ := a.up.End()
-	differs := a.proving.unsaved.Load() && a.up.HasUnstoredDifferences()
+	differs := a.proving.unsaved.Load() && a.up.HasUnstoredVerdicts()
 	return a.status.Bases > 0 && (end.Seq < a.v.LastBreak() || differs || !a.up.Agrees() || a.up.LacksManifest() || a.up.SuspectsFork())
 }
 
@@ -101,13 +101,13 @@ func (a *Archiver) tendPaused(ctx context.Context, now time.Time) error {
 	if due {
 		a.audited.time = time.Time{}
 	}
-	if !a.auditDue(now) && !a.up.HasUnstoredDifferences() {
+	if !a.auditDue(now) && !a.up.HasUnstoredVerdicts() {
 		return nil
 	}
 	if err := a.up.Refresh(ctx); err != nil {
 		return err
 	}
-	if a.up.HasUnstoredDifferences() { // the server that found them may have died
+	if a.up.HasUnstoredVerdicts() { // the server that found them may have died
 		a.proving.unsaved.Store(true)
 	}
 	if err := a.audit(ctx, now); err != nil || !due {

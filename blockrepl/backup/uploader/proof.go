@@ -120,7 +120,7 @@ func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 	if st == nil || st.Bases == 0 || usable == nil {
 		return
 	}
-	st.Unproven = !a.up.HasProven(*usable)
+	st.Unproven = !a.up.HasProven(*usable) || a.up.OwesProof()
 	st.UnprovenSnapshot = a.awaitedSnapshot()
 	if (st.Unproven || st.UnprovenSnapshot != "") && st.Proof != nil && a.v.Suspect() {
 		st.Proof.Failure = errOwnCopyDiffers.Error()

@@ -54,7 +54,7 @@ type snapshotWork struct {
 // usable base needs no check of its own, because that base and the records restore it.
 func (a *Archiver) coverLocked(s archive.Snapshot, timeline archive.Timeline) restore.Cover {
 	cover := a.covers[idOf(s)]
-	if cover != restore.ByOwnBase && archive.Doubt(a.up.Proof().Differences, s.Number, s.Number) != nil {
+	if cover != restore.ByOwnBase && (a.up.Forgets(s.Number) || archive.Doubt(a.up.Proof().Differences, s.Number, s.Number) != nil) {
 		return restore.Uncovered
 	}
 	if cover == restore.Uncovered && a.coversLocked(timeline) && a.usable.At.Seq <= s.Number {

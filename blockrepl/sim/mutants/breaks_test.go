@@ -60,7 +60,7 @@ var breaks = area{"blockrepl", []mutation{
 	{"restore the old snapshot of a reused name", test("TestForgottenStateIsRestoredOnlyOnPurpose"), edits{
 		{"b.Seq == q.Number && b.Time == q.Time", "true"},
 	}},
-	{"forget a rebuilt manifest in a standby's restart", test("TestActivationWarnsOfARebuiltManifestAfterARestart"), edits{
+	{"forget a rebuilt manifest in a standby's restart", test("TestActivationRefusesARebuiltManifestAfterARestart"), edits{
 		{"return s.Rebuilt.Includes(s.Has) || theirs", "return theirs"},
 	}},
 	{"take a journaled snapshot of a distrusted image", test("TestSnapshotThatIsOnlyInTheJournalIsFoundAndSkipped"), edits{

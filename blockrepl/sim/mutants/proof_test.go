@@ -56,8 +56,11 @@ var proving = area{"blockrepl", []mutation{
 	{"give a comparison up after a few failed requests", test("TestComparisonOutlastsARunOfFailedRequests"), edits{
 		{"p.Archive.Store = objstore.WithRetries(p.Archive.Store, objstore.CommandPatience, nil)", ""},
 	}},
-	{"restore from a rebuilt manifest without a warning", test("TestRestoreWarnsOfWhatARebuiltManifestHasForgotten"), edits{
-		{"&& !provenSince", "&& !provenSince && false"},
+	{"restore from a rebuilt manifest unasked", test("TestRestoreRefusesWhatARebuiltManifestHasForgotten"), edits{
+		{" || p.isForgotten(h)", ""},
+	}},
+	{"vouch for a snapshot that a rebuilt manifest has forgotten", test("TestBackupWaitVouchesForASnapshotFromBeforeALostManifest"), edits{
+		{"a.up.Forgets(s.Number) ||", "false ||"},
 	}},
 	{"rebuild a manifest without its abandoned chains", test("TestRebuiltManifestListsTheAbandonedChain"), edits{
 		{"u.SuspectFork() // the lost manifest", "// the lost manifest"},
