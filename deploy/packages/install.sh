@@ -49,5 +49,6 @@ for file in deploy/examples/*; do put "$file" "$doc/examples/${file##*/}"; done
 put deploy/systemd/lvm.conf "$doc/examples/lvm.conf"
 for file in deploy/grafana/*; do put "$file" "$doc/grafana/${file##*/}"; done
 for file in $(find deploy/ansible -type f); do put "$file" "$doc/${file#deploy/}"; done
-for file in README.md CHANGES.md docs/*.md docs/*/*.md; do put "$file" "$doc/$file"; done
+# The manual links to the packages' READMEs for rare cases.
+for file in *.md .github/*.md bench/README.md $(find docs -type f) $(find blockrepl cmd deploy -name README.md); do put "$file" "$doc/$file"; done
 deploy/packages/licenses.sh >"$root$doc/copyright"

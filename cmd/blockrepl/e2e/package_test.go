@@ -101,6 +101,31 @@ func (r *packageRoot) dpkg(args ...string) (said, asked string) {
 	return string(out), string(text)
 }
 
+// pageLink is a link in Markdown to another page or a picture, but not to another host.
+var pageLink = regexp.MustCompile(`\]\(([^:)#]+\.(?:md|png))[)#]`)
+
+// wantLinkedPages checks that each page or picture to which a page below dir links is installed.
+func (r *packageRoot) wantLinkedPages(dir string) {
+	r.t.Helper()
+	links := 0
+	err := filepath.WalkDir(r.path(dir), func(page string, _ fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(page) != ".md" {
+			return err
+		}
+		text, err := os.ReadFile(page)
+		for _, m := range pageLink.FindAllStringSubmatch(string(text), -1) {
+			links++
+			if !exists(filepath.Join(filepath.Dir(page), m[1])) {
+				r.t.Errorf("%s links to %s, which the package lacks", page, m[1])
+			}
+		}
+		return err
+	})
+	if err != nil || links == 0 {
+		r.t.Errorf("%d links below %s: %v", links, dir, err)
+	}
+}
+
 // buildPackage packs the tested program.
 func buildPackage(t *testing.T, dir, version string) string {
 	t.Helper()
@@ -154,6 +179,8 @@ func TestPackageOperationsKeepData(t *testing.T) {
 			t.Errorf("the package brings no %s", file)
 		}
 	}
+
+	r.wantLinkedPages("usr/share/doc/blockrepl")
 
 	licences, err := os.ReadFile(r.path("usr/share/doc/blockrepl/copyright"))
 	for _, work := range []string{"uPlot", "github.com/cockroachdb/pebble/v2", "Copyright 2009 The Go Authors"} { // which the program holds
