@@ -15,10 +15,12 @@ import (
 )
 
 // TestShareHandoverDuringAWholeUpgrade follows docs/servers/upgrade.md with one cluster that has disks,
-// projects, snapshots, shares and a standby site. Clients of NBD, NFS and iSCSI verify their writes throughout.
+// projects, snapshots, shares and a standby site. A VM and clients of NBD, NFS and iSCSI verify their writes throughout.
 func TestShareHandoverDuringAWholeUpgrade(t *testing.T) {
 	o := previousSetup(t)
+	kernelDir(t, guesttest.QEMU)
 	inShareRig(t, "new", o, func(rig *shareRig) {
+		vm := rig.bootVM()
 		for range 2 {
 			rig.bootHost().startGatewayOf(o.program)
 		}
@@ -34,6 +36,10 @@ func TestShareHandoverDuringAWholeUpgrade(t *testing.T) {
 
 		r.m.startLoad(file, blocksLoad)
 		r.m.startLoad(r.disk, blocksLoad)
+		for _, volume := range vmDisks {
+			vm.startLoad("/dev/"+volume, blocksLoad)
+		}
+		vm.awaitSteps()
 		u.restartGateway = func(s *server) {
 			for _, h := range r.hosts {
 				if h.server == s {
@@ -42,15 +48,48 @@ func TestShareHandoverDuringAWholeUpgrade(t *testing.T) {
 				}
 			}
 			r.m.awaitSteps()
+			vm.awaitSteps()
 		}
 		(&shareTrial{shareRig: rig}).measure("the upgrade", faultPauseAim, u.upgradeSites)
 		r.m.endLoad(file)
 		r.m.endLoad(r.disk)
+		r.must("blockrepl volume set vol0 heal_after=1h")
 		r.must("blockrepl share set files --lease 10s")
 		r.moveTo(r.hosts[0]) // the upgrade may have left the shares on either host
 		r.takeOver(r.hosts[1], func() { r.moveTo(r.hosts[1]) })
+		for _, volume := range vmDisks {
+			r.must("blockrepl snapshot create %s@after", volume)
+			wantExit(t, r.try("blockrepl volume remove %s --dry-run", volume), 3, "clients are attached")
+			vm.awaitSteps()
+			t.Logf("the VM's longest pause on %s: %v", volume, vm.loads(false)["/dev/"+volume].Longest)
+			vm.endLoad("/dev/" + volume)
+			u.exports[volume] = u.mustRead(u.first, volume)
+		}
 		u.activateAndCompare()
 	})
+}
+
+// vmDisks are the guest's names of the disks of bootVM, and the names of their volumes.
+var vmDisks = []string{"vda", "vdb"}
+
+// bootVM boots a guest under QEMU, with the export names that the previous release's manual gives. One disk comes over TCP
+// from another host, so QEMU must reconnect. The other disk is at the unix socket of a server that runs as under systemd,
+// so the upgraded server inherits the connection.
+func (r *shareRig) bootVM() *machine {
+	local, remote := r.c.servers[0], r.c.servers[1]
+	socket := &server{nbd: "unix:" + filepath.Join(r.c.dir, "nbd.sock")}
+	tool(r.t, "sed", "-i", fmt.Sprintf(`s|^nbd = \[|&%q, |`, socket.nbd), local.conf)
+	r.c.restartWithStore(local)
+	r.awaitHealthy()
+	var disks []string
+	for i, s := range []*server{remote, socket} {
+		r.must("blockrepl volume create %s 8MiB", vmDisks[i])
+		disks = append(disks, "disk="+diskOptions(s, vmDisks[i]+"?client=guest&reconnects&token=1"))
+	}
+	vm := r.n.boot(r.c, guesttest.QEMU, "guest", disks...)
+	r.machines = append(r.machines, vm)
+	vm.run("modprobe virtio_blk")
+	return vm
 }
 
 // TestSitesAreUpgradedWithDisksAndProjects is the same upgrade without shares, and so needs no guest kernel.
@@ -107,7 +146,7 @@ func prepareWholeUpgrade(r *rig, o setup, shares ...string) *wholeUpgrade {
 	}
 	u.must(u.first, "project", "create", "shop", "--volumes", "vol*", "--quota", "1GiB")
 	// The bandwidth is lifted after the upgrade, and the standby site must follow that change.
-	u.must(u.first, "project", "create", "office", "--volumes", "before,clone,files,vm1", "--quota", "1GiB", "--max-bandwidth", "2MiB")
+	u.must(u.first, "project", "create", "office", "--volumes", "before,clone,files,vm1,vd*", "--quota", "1GiB", "--max-bandwidth", "2MiB")
 	u.projects = map[string]client.ProjectDetail{"shop": u.project(u.first, "shop"), "office": u.project(u.first, "office")}
 	u.definitions = u.definedShares()
 	if len(u.definitions) != len(shares) {

@@ -1,6 +1,7 @@
 #!/bin/sh
 # qemu.sh ARGUMENT... - boots the kernel that .ci/cloud-kernel has put into the current directory. The arguments are those
 # of User-mode Linux, so a test can use either. The processor is emulated, because few test hosts can use KVM.
+# Each argument disk=OPTIONS adds a virtio disk, with the options of QEMU's -drive.
 set -ef
 mount -t tmpfs run /run
 
@@ -19,6 +20,7 @@ for argument; do
 	case $argument in
 	mem=*) memory=${argument#mem=} ;;
 	init=*) line="$line INIT=${argument#init=}" ;;
+	disk=*) devices="$devices -drive if=virtio,${argument#disk=}" ;;
 	vec?:*)
 		tap=${argument#*ifname=}
 		tap=${tap%%,*}
