@@ -43,6 +43,7 @@ var lastBytes = area{"blockrepl", []mutation{
 	}},
 	{"recover the list of snapshots before all have answered", test("TestRemovedSnapshotDoesNotTakeTheNameOfALaterOne"), edits{
 		{"if len(awaited) > 0 {", "if false {"},
+		{"k.o.Found.Snapshots())); stored {", "k.o.Found.Snapshots())); stored && len(awaited) == 0 {"},
 	}},
 	{"call a snapshot lost while its replaced holder is off", test("TestSnapshotIsNotLostWhileItsReplacedHolderIsOff"), edits{
 		{"r.Err != nil && v.host.Links.Knows(r.From)", "false"},
