@@ -196,6 +196,14 @@ func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
 	replies{"status": {st}, "recover": {refusedReply, late}}.wantFailure(t, "volume recover --all", term.ExitError, client.CodeIncomplete, "not now")
 }
 
+// Bug: the command succeeded with "no unreachable volume has an image", although it could not see the disks.
+func TestRecoverAllDoesNotDenyImagesThatItCannotSee(t *testing.T) {
+	st := ledByA("v0")
+	replies{"status": {st}}.wantFailure(t, "volume recover --all", term.ExitRefused, client.CodeRefused, "only an admin")
+	st.Capacity, st.Incomplete = new(client.Capacity), "start b"
+	replies{"status": {st}}.wantFailure(t, "volume recover --all", term.ExitRefused, client.CodeRefused, "start b")
+}
+
 // Bug: after an interrupted recovery, the repeated command succeeded without the volume.
 func TestRecoverAllNamesAVolumeThatWasGivenUp(t *testing.T) {
 	st := ledByA("v0")

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -84,6 +85,10 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 		return err
 	}
 	found := foundImages(st.Servers)
+	if len(found) == 0 && (st.Capacity == nil || st.Incomplete != "") { // a status that is limited to projects has no disks
+		return &client.CommandError{Code: client.CodeRefused,
+			Text: "cannot know which volumes have an image: " + cmp.Or(st.Incomplete, "only an admin sees the servers' disks")}
+	}
 	done := []client.RecoverReport{}
 	fail := func(volume string, failure error) {
 		if err == nil {
