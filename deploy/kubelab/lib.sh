@@ -121,8 +121,8 @@ rolled_out() { kubectl -n kube-system rollout status --timeout 10m $(kubectl -n 
 # chart [OPTIONS]: also waits for its pods.
 chart() { install_chart "$@" && rolled_out; }
 
-# upgrade [OPTIONS]: as in the manual, keeping the values. rollback undoes the last one. Neither waits for the pods.
-upgrade() { helm upgrade blockrepl-csi "$repo/deploy/csi/chart" --namespace kube-system --reset-then-reuse-values "$@" >/dev/null; }
+# [chart_dir=…] upgrade [OPTIONS]: as in the manual, keeping the values. rollback undoes the last one. Neither waits for the pods.
+upgrade() { helm upgrade blockrepl-csi "${chart_dir:-$repo/deploy/csi/chart}" --namespace kube-system --reset-then-reuse-values "$@" >/dev/null; }
 rollback() { helm rollback blockrepl-csi --namespace kube-system; }
 
 # example NAME: applies one of the project's, with the lab's image.
