@@ -161,14 +161,14 @@ func (h *Healer) beginReceiveSlot(r *offer, want *Reservation, refusal error) *r
 
 // checkNotRunning returns an error if a copy of the volume with data still runs on this server, because a new copy
 // would overwrite it. A copy that was replaced will soon be set aside. If the operator removed the copy from the
-// volume, the operator decides what happens to its data.
+// volume, the operator decides what happens to its data. An invited copy runs only because an earlier attempt chose it.
 func (h *Healer) checkNotRunning(ctx context.Context, want *Reservation) error {
 	if want.Witness {
 		return nil
 	}
 	for _, o := range observe(ctx, h.find(want.Volume)) {
 		switch _, member := o.status.Config.Member(h.ID); {
-		case o.status.Blank:
+		case o.status.Blank, h.Lifecycle.IsInvited(want.Volume):
 		case member || slices.Contains(o.status.Config.Evicted, h.ID):
 			return errors.New("has a former copy")
 		default:

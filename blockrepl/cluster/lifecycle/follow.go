@@ -84,7 +84,7 @@ func (l *Volumes) becomeFormer(ctx context.Context, own datadir.Entry) error {
 // setFormerAside stops this server's copy and sets it aside, if the directory says that this server is no longer a
 // member (rule N6).
 func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error {
-	invited := l.isInvited(id)
+	invited := l.IsInvited(id)
 	v := l.Server.ByID(id)
 	d, _ := l.listing(id)
 	if v == nil || !l.isFormer(&d, new(v.State())) || invited && d.State == directory.Living {
@@ -105,7 +105,7 @@ func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error 
 // dismissBlank drops a copy that was replaced before it received anything, once the master confirms that.
 func (l *Volumes) dismissBlank(ctx context.Context, id record.VolumeID) error {
 	v := l.Server.ByID(id)
-	if v == nil || l.isInvited(id) {
+	if v == nil || l.IsInvited(id) {
 		return nil
 	}
 	name := v.Name()
@@ -119,7 +119,7 @@ func (l *Volumes) dismissBlank(ctx context.Context, id record.VolumeID) error {
 	defer done()
 	life, err := v.Life(ctx)
 	e, _ := l.Entry(id)
-	if err != nil || !life.Blank || e.State != datadir.EntryLiving || e.Name != name || l.isInvited(id) {
+	if err != nil || !life.Blank || e.State != datadir.EntryLiving || e.Name != name || l.IsInvited(id) {
 		return err
 	}
 	e.Members = nil
@@ -152,9 +152,9 @@ func (l *Volumes) noteInvitation(id record.VolumeID) {
 	}
 }
 
-// isInvited reports whether a master has lately invited this server to the volume, so that the roster (membership) that
+// IsInvited reports whether a master has lately invited this server to the volume, so that the roster (membership) that
 // adds this server may be on its way.
-func (l *Volumes) isInvited(id record.VolumeID) bool {
+func (l *Volumes) IsInvited(id record.VolumeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_, invited := l.invited[id]
