@@ -280,6 +280,7 @@ func TestPagesOfSumsAreReadSideBySide(t *testing.T) {
 		d.sums.slow.Store(true)
 		d.arrive(d.writes(200, 512))
 		time.Sleep(time.Second)
+		synctest.Wait() // unlike the sleep, it orders the reads' writes before what follows
 		if d.sums.most != sumLoadsMax {
 			t.Errorf("at most %d reads were in flight, want %d", d.sums.most, sumLoadsMax)
 		}
