@@ -158,7 +158,7 @@ func (f *facts) lossWarnings(im *storage.Found) []string {
 }
 
 // options returns the members of the new volume. They are the former members that the cluster still has. If a member's
-// disk is now in another server, that server takes the member's place.
+// disk is now in another server, that server takes the member's place, unless it has a place of its own.
 func (f *facts) options(chosen *storage.Found) (o volume.Options, warnings []string) {
 	var was volume.Options
 	_ = was.Use(option.Values(chosen.Description.Options).Only(isMember)) // the error is ignored, because a damaged description is never read
@@ -169,8 +169,9 @@ func (f *facts) options(chosen *storage.Found) (o volume.Options, warnings []str
 	for _, m := range members {
 		id := m.ID
 		for _, im := range f.images {
-			if im.Description.Server == m.ID && (id == m.ID || im.Path == chosen.Path) {
-				id = record.MustServerID(im.Server)
+			at := record.MustServerID(im.Server)
+			if im.Description.Server == m.ID && (id == m.ID || im.Path == chosen.Path) && (at == m.ID || !slices.Contains(was.All(), at)) {
+				id = at
 			}
 		}
 		switch {

@@ -50,6 +50,7 @@ func TestRecoveryTakesTheNewestImageAndOverwritesNoNewerOne(t *testing.T) {
 		{"a5s", "ab", "c", client.RecoverRequest{}, "no answer from c"},
 		{"a5s", "ab", "c", client.RecoverRequest{NoMajority: true}, "servers a,b,c"},
 		{"a5s d=c5s", "abd", "c", client.RecoverRequest{}, "servers a,b,d"},
+		{"a5s b=c5s", "abc", "", client.RecoverRequest{}, "servers a,b,c, on_degraded majority []"},
 		{"a5s", "ab", "", client.RecoverRequest{}, ": servers a,b [the cluster lacks the former member c"},
 	} {
 		p, err := decide(&c.q, &facts{images: imagesOf(c.images), answering: ids(c.answering), silent: ids(c.silent)})
