@@ -85,10 +85,6 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 		return err
 	}
 	found := foundImages(st.Servers)
-	if len(found) == 0 && (st.Capacity == nil || st.Incomplete != "") { // a status that is limited to projects has no disks
-		return &client.CommandError{Code: client.CodeRefused,
-			Text: "cannot know which volumes have an image: " + cmp.Or(st.Incomplete, "only an admin sees the servers' disks")}
-	}
 	done := []client.RecoverReport{}
 	fail := func(volume string, failure error) {
 		if err == nil {
@@ -127,6 +123,10 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 		fail(f.Volume, &client.CommandError{Code: client.CodeRefused,
 			Text: f.Volume + " was given up, by an operator or by a recovery that was interrupted, so --all leaves it alone",
 			Next: "to bring it back: blockrepl volume recover " + f.Volume + "; to delete its data for good: " + discardCommands(found, f.UUID)})
+	}
+	if err == nil && len(done) == 0 && (st.Capacity == nil || st.Incomplete != "") { // a status that is limited to projects has no disks
+		return &client.CommandError{Code: client.CodeRefused,
+			Text: "cannot know which volumes have an image: " + cmp.Or(st.Incomplete, "only an admin sees the servers' disks")}
 	}
 	if changed && !c.Bool("dry-run") {
 		err = afterChange(err)
