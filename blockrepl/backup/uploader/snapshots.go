@@ -314,7 +314,7 @@ func (a *Archiver) namedSnapshots() (list []Snapshot) {
 // remaining returns the snapshots of list that any server has, or may have.
 func (a *Archiver) remaining(ctx context.Context, list []archive.Snapshot) []archive.Snapshot {
 	all := a.host.PointInTime.AllSnapshots(ctx)
-	if a.host.PointInTime.IsStale(ctx, &all) {
+	if store := a.host.SnapshotStore; store != nil && store.ListUnknown() || a.host.PointInTime.IsStale(ctx, &all) {
 		return list
 	}
 	known := slices.Concat(all.Snapshots, all.Missing)

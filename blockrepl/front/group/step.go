@@ -174,7 +174,7 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 		return Outcome{}, err
 	}
 	list := v.PointInTime().AllSnapshots(ctx)
-	if err := cmp.Or(v.CheckNoSplit(), pointintime.CheckRoom(list), v.PointInTime().CheckSpace(list)); err != nil {
+	if err := cmp.Or(v.CheckNoSplit(), pointintime.CheckRoom(list), v.PointInTime().CheckNew(list)); err != nil {
 		return Outcome{}, &failure{Text: err.Error()}
 	}
 	status, err := v.StatusSoon(ctx)

@@ -93,7 +93,7 @@ func (s *service) snapshotOn(ctx context.Context, v *volume.Volume, q client.Sna
 		return out, fault.Because(client.CauseExists, finding.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: %v",
 			replica.ErrRefused, q.Name, client.FormatTime(list.Snapshots[there].Time), finding.Run("snapshot remove", v.Name()+"@"+q.Name)))
 	}
-	if err := cmp.Or(v.CheckNoSplit(), pointintime.CheckRoom(list), v.PointInTime().CheckSpace(list)); err != nil && !q.Remove {
+	if err := cmp.Or(v.CheckNoSplit(), pointintime.CheckRoom(list), v.PointInTime().CheckNew(list)); err != nil && !q.Remove {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	change := volume.QuotaChange{RemovesSnapshot: q.Remove, DryRun: q.DryRun}

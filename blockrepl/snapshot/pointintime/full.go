@@ -21,9 +21,12 @@ import (
 // Comes from: the commands that take, release and remove snapshots. Does: refuses a new snapshot on a disk that is nearly
 // full, and gets a release or a removal to the copies on such disks. Goes to: package snapshot on those servers.
 
-// CheckSpace returns an error if a copy in sync has no space left for the old contents of a further snapshot. A schedule
-// does not ask, because it removes a snapshot for each that it takes.
-func (t *Service) CheckSpace(list client.VolumeSnapshots) error {
+// CheckNew returns an error if a further snapshot might take the name of an unlisted one, or a copy in sync has no space
+// left for its old contents. A schedule does not ask, because it removes a snapshot for each that it takes.
+func (t *Service) CheckNew(list client.VolumeSnapshots) error {
+	if t.o.Store != nil && t.o.Store.ListUnknown() {
+		return fault.Because(client.CauseUnavailable, finding.Errorf("cannot know yet which snapshots %s has; see: %v", list.Volume, finding.Run("status", list.Volume)))
+	}
 	inSync := roster.Strings(roster.IDs(t.v.State().Roster.InSync))
 	full := slices.DeleteFunc(FullServers(list), func(id string) bool { return !slices.Contains(inSync, id) })
 	if len(full) == 0 {

@@ -20,13 +20,14 @@ import (
 // list has sent it, because a removed snapshot would otherwise take the name of a later one.
 func (k *Manager) recoverList(ctx context.Context, s *pollResult) {
 	if !s.noCopyInSyncKnowsList() {
-		k.noteListHolders(nil)
+		k.noteListHolders(nil, nil)
 		return
 	}
 	k.ask(ctx, s, s.formerCopies())
 	unread, absent := k.unreadCopies(ctx, s)
 	awaited := slices.Concat(s.silent(s.own().Copies), roster.Without(unread, s.own().Copies...), absent)
-	k.noteListHolders(awaited)
+	hasNothing := func(id record.ServerID) bool { return s.reports[id] == nil || len(s.unlisted(s.reports[id])) == 0 }
+	k.noteListHolders(awaited, slices.DeleteFunc(s.formerCopies(), hasNothing))
 	if len(awaited) > 0 {
 		return
 	}
@@ -51,21 +52,22 @@ func (s *pollResult) mergeLists(found []snapshot.Snapshot) *Report {
 	return &Report{Inventory: all}
 }
 
-func (k *Manager) noteListHolders(servers []record.ServerID) {
+func (k *Manager) noteListHolders(servers, keepers []record.ServerID) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.listHolders = servers
+	k.listKeepers = keepers
 }
 
 // listFindings names the servers for which recoverList waits.
 func (k *Manager) listFindings() []Finding {
 	k.mu.Lock()
-	servers := k.listHolders
+	servers, keepers := k.listHolders, k.listKeepers
 	k.mu.Unlock()
 	if len(servers) == 0 || !k.ListUnknown() {
 		return nil
 	}
-	return []Finding{{Why: fmt.Sprintf("snapshots may be missing, because only %s may have their list", roster.Names(servers)), OnlyOn: servers,
+	return []Finding{{Why: fmt.Sprintf("snapshots may be missing, because only %s may have their list", roster.Names(servers)), OnlyOn: slices.Concat(servers, keepers),
 		Next: finding.Advise("start %s, or repair or replace its disk; %v", roster.Names(servers), retireIfGone(servers[0]))}}
 }
 

@@ -166,6 +166,9 @@ func TestRemovedSnapshotDoesNotTakeTheNameOfALaterOne(t *testing.T) {
 		l.Start(2)
 		l.Await(1, "naming a", func(s client.VolumeStatus) bool { return strings.Contains(s.Reason, "only a may have their list") })
 		time.Sleep(time.Minute) // virtual time, in which b could fetch the snapshot of c
+		if _, err := l.Operator(1).Snapshot(l.T.Context(), l.Volume.Name, client.SnapshotRequest{Name: "weekly"}); err == nil || !strings.Contains(err.Error(), "cannot know") {
+			l.T.Errorf("a snapshot under a name that may be taken: %v", err)
+		}
 		l.Start(0)
 		l.awaitInSync(1, 0)
 		l.awaitInSync(1, 2)
