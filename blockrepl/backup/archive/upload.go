@@ -66,7 +66,7 @@ type Uploader struct {
 	// OnSegment, if set, is called in order for each log segment that Send has appended, with the size of its object.
 	OnSegment func(segment LogSegment, bytes int64)
 
-	lastStored atomic.Pointer[Manifest] // stored, for other goroutines; it outlasts the loss of the manifest
+	lastStored atomic.Pointer[Manifest] // the last manifest that the store had; other goroutines may read it
 
 	manifest *Manifest // reconciled with the stored segments; nil before the first Refresh
 	stored   *Manifest // as stored; nil if the store has none

@@ -284,7 +284,7 @@ func (p *Plan) isProvenSnapshot(h *archive.Manifest) bool {
 }
 
 // MayBeWrong reports whether a restore refuses the plan's state, because a comparison has found a difference, its base
-// precedes a repair, or the archive has forgotten both. h is the volume's manifest, or nil. A mended difference does not
+// precedes a repair, or the manifest was rebuilt since. h is the volume's manifest, or nil. A mended difference does not
 // count against a snapshot's own base, which is the remedy and gets its own comparison.
 func (p *Plan) MayBeWrong(h *archive.Manifest) bool {
 	if h == nil || p.isProvenSnapshot(h) {

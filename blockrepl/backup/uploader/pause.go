@@ -56,8 +56,8 @@ func (a *Archiver) decidePause(now time.Time) {
 func (a *Archiver) isPaused() bool { return a.pause.Load() != nil }
 
 // mustCorrect reports whether the archive has yet to learn that a backup may be wrong, because of a break, a difference,
-// a history that the volume has left, a fork, or a lost manifest. Restores refuse only what the archive knows, so this
-// round must upload.
+// a history that the volume has left, a fork, or a lost manifest. A restore can refuse such a backup only once the
+// archive knows, so this round must upload.
 func (a *Archiver) mustCorrect() bool {
 	end, _ := a.up.End()
 	differs := a.proving.unsaved.Load() && a.up.HasUnstoredVerdicts()

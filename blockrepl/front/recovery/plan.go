@@ -158,7 +158,7 @@ func (f *facts) lossWarnings(im *storage.Found) []string {
 }
 
 // options returns the members of the new volume. They are the former members that the cluster still has. If a member's
-// disk is now in another server, that server takes the member's place, unless it has a place of its own.
+// disk is now in another server, that server takes the member's place, unless that server was a member too.
 func (f *facts) options(chosen *storage.Found) (o volume.Options, warnings []string) {
 	var was volume.Options
 	_ = was.Use(option.Values(chosen.Description.Options).Only(isMember)) // the error is ignored, because a damaged description is never read

@@ -22,7 +22,7 @@ import (
 // full, and gets a release or a removal to the copies on such disks. Goes to: package snapshot on those servers.
 
 // CheckNew returns an error if a further snapshot might take the name of an unlisted one, or a copy in sync has no space
-// left for its old contents. A schedule does not ask, because it removes a snapshot for each that it takes.
+// left for its old contents. A schedule does not ask, because it frees the space of a snapshot for each that it takes.
 func (t *Service) CheckNew(list client.VolumeSnapshots) error {
 	if t.o.Store != nil && t.o.Store.ListUnknown() {
 		return fault.Because(client.CauseUnavailable, finding.Errorf("cannot know yet which snapshots %s has; see: %v", list.Volume, finding.Run("status", list.Volume)))

@@ -164,7 +164,7 @@ type Manager struct {
 
 	mu          sync.Mutex          // guards the fields below; no I/O under it
 	listHolders []record.ServerID   // the servers for which recoverList waits
-	listKeepers []record.ServerID   // the former copies whose snapshots it has yet to list
+	listKeepers []record.ServerID   // the former copies that have snapshots which this server does not list
 	fates       map[record.Seq]fate // why each wanted snapshot has no source, as of the last poll
 	exhausted   exhausted
 	progress    progress

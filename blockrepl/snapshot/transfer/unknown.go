@@ -16,8 +16,8 @@ import (
 // complete list. Does: rebuilds the list from the outdated and former copies. Goes to: the store of snapshots.
 
 // recoverList acts only if no copy in sync knows the list. An outdated list may bring a removed snapshot back, but
-// without it the last content of a snapshot would be discarded unnoticed. It waits until every server that may have a
-// list has sent it, because a removed snapshot would otherwise take the name of a later one.
+// without it the last content of a snapshot would be discarded unnoticed. recoverList waits until every server that may
+// have a list has sent it, because a removed snapshot would otherwise take the name of a later one.
 func (k *Manager) recoverList(ctx context.Context, s *pollResult) {
 	if !s.noCopyInSyncKnowsList() {
 		k.noteListHolders(nil, nil)
