@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/backup/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
@@ -77,6 +78,51 @@ func TestBackupWaitVouchesForASnapshotFromBeforeALostManifest(t *testing.T) {
 		w.await("the mended backup", a.vouches)
 		a.wantRestored(disk, "s", row(2))
 		a.wantRestored(disk, "", row(3))
+	})
+}
+
+// On a busy volume, the wait ends with any proof of a later state than the one that it first found unproven.
+func TestBackupWaitCountsOnlyAStoredProofAfterALostManifest(t *testing.T) {
+	var noProofs atomic.Bool
+	w := &world{tune: func(s *site, o *server.Options) {
+		rareAudits(s, o)
+		o.Archive.Store = guardedSums{o.Archive.Store, func(context.Context) error {
+			if noProofs.Load() {
+				return fs.ErrPermission
+			}
+			return nil
+		}}
+	}}
+	w.begin(t, 1, 2, func(w *world) {
+		a := w.a
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0)
+		w.await("the backup", a.vouches)
+		a.killAll()
+		w.loseAll("heads/")
+		noProofs.Store(true)
+		a.startAll()
+		var verdict *client.BackupVerdict
+		poll := func() *client.ArchiveStatus {
+			current, err := a.operator().PollBackup(w.t.Context(), disk, verdict, nil)
+			if err != nil || current.Archive == nil {
+				return new(client.ArchiveStatus)
+			}
+			verdict = current.Verdict
+			return current.Archive
+		}
+		w.await("the unproven backup", func() bool { return poll().Unproven && verdict.UnprovenAt != 0 })
+		a.put(disk, 2, 0)
+		a.awaitArchived(disk)
+		w.bucket.SetFaults(archivetest.Faults{Denies: "heads"}, 0, 1, 2)
+		noProofs.Store(false)
+		w.await("the comparison", func() bool { p := poll().Proof; return p != nil && !p.Time.IsZero() })
+		if verdict.Complete {
+			w.t.Error("the wait has ended, although the manifest lacks the proof")
+		}
+		w.bucket.SetFaults(archivetest.Faults{}, 0, 1, 2)
+		w.await("the stored proof", func() bool { poll(); return verdict.Complete })
+		a.wantRestored(disk, "", row(2))
 	})
 }
 

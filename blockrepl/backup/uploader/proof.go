@@ -121,6 +121,9 @@ func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 		return
 	}
 	st.Unproven = !a.up.HasProven(*usable) || a.up.OwesProof()
+	if st.Proof != nil && a.up.OwesProof() { // `backup wait` must not count a proof that a restore cannot see yet
+		st.Proof.Number = 0
+	}
 	st.UnprovenSnapshot = a.awaitedSnapshot()
 	if (st.Unproven || st.UnprovenSnapshot != "") && st.Proof != nil && a.v.Suspect() {
 		st.Proof.Failure = errOwnCopyDiffers.Error()

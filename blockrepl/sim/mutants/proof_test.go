@@ -62,6 +62,9 @@ var proving = area{"blockrepl", []mutation{
 	{"vouch for a snapshot that a rebuilt manifest has forgotten", test("TestBackupWaitVouchesForASnapshotFromBeforeALostManifest"), edits{
 		{"a.up.Forgets(s.Number) ||", "false ||"},
 	}},
+	{"count a proof that a rebuilt manifest lacks", test("TestBackupWaitCountsOnlyAStoredProofAfterALostManifest"), edits{
+		{"st.Proof != nil && a.up.OwesProof()", "false"},
+	}},
 	{"rebuild a manifest without its abandoned chains", test("TestRebuiltManifestListsTheAbandonedChain"), edits{
 		{"u.SuspectFork() // the lost manifest", "// the lost manifest"},
 	}},
