@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"maps"
+	"os"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
@@ -16,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
@@ -213,6 +217,37 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 		}
 		if found, err := restore.Verify(ctx, a, true, func(int, int) {}); err != nil || found.Snapshots != 3 || len(found.Damage) > 0 {
 			t.Errorf("verify: %+v, %v", found, err)
+		}
+	})
+}
+
+// Bug: a copy that was resynced without the list of snapshots dropped them from the description.
+func TestDescriptionKeepsTheSnapshotsWhileTheirListIsUnknown(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewDiskCluster(t, 2, func(o *server.Options) { o.Archive = &uploader.Options{Store: store} })
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.Connect(0, "db").Write(0, []byte("1"))
+		c.Snapshot(0, "old")
+		if e := entryOf(t, store, "vol0"); len(e.Snapshots) != 1 {
+			t.Fatalf("got the snapshots %v, want old", e.Snapshots)
+		}
+
+		c.Hide(0, "inventory")
+		c.Kill(1)
+		c.Must(nil, c.Forget(0, "b", true))
+		c.Must(nil, os.RemoveAll(c.Options(1).DataDir))
+		c.Start(1)
+		c.Await(0, "with b", func(s client.VolumeStatus) bool { return slices.Contains(s.InSync, "b") })
+		c.Must(c.Promote(1, replica.Promote{}))
+		c.Await(1, "leading", func(s client.VolumeStatus) bool { return s.Role == "master" && len(s.InSync) == 2 })
+		c.Stop(0, false)
+		c.Must(nil, c.Forget(1, "a", true))
+
+		c.Must(c.Operator(1).Set(t.Context(), "vol0", client.SetRequest{Label: new("shop")})) // shows that b has stored a description
+		if e := entryOf(t, store, "vol0"); e.Options[option.Label] != "shop" || len(e.Snapshots) != 1 {
+			t.Errorf("got the options %v and the snapshots %v, want the label and the snapshot old", e.Options, e.Snapshots)
 		}
 	})
 }

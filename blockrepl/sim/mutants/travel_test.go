@@ -21,6 +21,9 @@ var snapshotTransfer = area{"blockrepl", []mutation{
 	{"resync without the list of snapshots", test("TestResyncedCopyKnowsWhatItLacksBeforeItIsInSync"), edits{
 		{"r.v.snapshotTransfers.LearnList(ctx)", ""},
 	}},
+	{"drop the backups of snapshots whose list is unknown", test("TestDescriptionKeepsTheSnapshotsWhileTheirListIsUnknown"), edits{
+		{"store != nil && store.ListUnknown() ||", "store != nil && false ||"},
+	}},
 	{"resync two holders that rely on each other", test("TestTwoHoldersDoNotRelyOnEachOther"), edits{
 		{"return id == s.roster.InSync[i].ID", "return false"},
 	}},
