@@ -24,6 +24,9 @@ var snapshotTransfer = area{"blockrepl", []mutation{
 	{"drop the backups of snapshots whose list is unknown", test("TestDescriptionKeepsTheSnapshotsWhileTheirListIsUnknown"), edits{
 		{"store != nil && store.ListUnknown() ||", "store != nil && false ||"},
 	}},
+	{"retire the holder of an unlisted snapshot unasked", test("TestReplacedHolderNeedsAFlagForItsRetirementWhileTheListIsUnknown"), edits{
+		{"OnlyOn: slices.Concat(servers, keepers),", "OnlyOn: slices.Concat(servers, keepers[:0]),"},
+	}},
 	{"resync two holders that rely on each other", test("TestTwoHoldersDoNotRelyOnEachOther"), edits{
 		{"return id == s.roster.InSync[i].ID", "return false"},
 	}},

@@ -156,6 +156,40 @@ func TestReplacedHolderNeedsAFlagForItsRetirementWhileTheVolumeCannotTell(t *tes
 	})
 }
 
+// Bug: the finding named only the silent server, so the one that had the snapshot could be retired without a flag.
+func TestReplacedHolderNeedsAFlagForItsRetirementWhileTheListIsUnknown(t *testing.T) {
+	inLabOf(t, 4, func(t *testing.T, l *lab) {
+		ctx, op := t.Context(), l.Operator
+		l.Start(0, 1, 2, 3)
+		time.Sleep(5 * time.Second) // until the links are up
+		l.Must(op(0).Create(ctx, "v", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}))
+		l.write(0, "v", "old")
+		l.Must(op(0).Snapshot(ctx, "v", client.SnapshotRequest{Name: "m"}))
+		l.Hide(0, "inventory")
+		l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "b", Role: client.RoleCopy}))
+		l.await("b is in sync", func() bool { return len(l.status(0, "v").InSync) == 2 })
+		l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "c", Role: client.RoleWitness}))
+		time.Sleep(10 * time.Second) // until c votes, and past a checkpoint
+		l.Must(op(0).Set(ctx, "v", client.SetRequest{OnDegraded: "majority", HealAfterSeconds: new(int64(10))}))
+		l.Kill(0)
+		l.await("a is replaced", func() bool { return !slices.Contains(l.status(1, "v").Members, "a") })
+		l.Must(op(1).Set(ctx, "v", client.SetRequest{HealAfterSeconds: new(int64(3600))})) // so that a does not replace c
+
+		l.Kill(2) // the witness may have been a copy, so its list is awaited
+		l.Start(0)
+		time.Sleep(time.Minute)
+		if st := l.status(1, "v"); st.State != client.StateDegraded || !strings.Contains(fmt.Sprint(st.Findings), "only c may have their list") {
+			t.Fatalf("the volume is %s with %+v, want it to wait for c alone", st.State, st.Findings)
+		}
+		retire := client.RetireRequest{Server: "a", NoMajority: true}
+		if _, err := op(1).Retire(ctx, retire); err == nil || !strings.Contains(err.Error(), "last content of a snapshot") {
+			t.Fatalf("got %v, want a refusal", err)
+		}
+		retire.AcceptLoss = true
+		l.Must(op(1).Retire(ctx, retire))
+	})
+}
+
 // Bug: the copy had hidden its snapshots, and so was set aside as if it had none. They then counted as lost.
 func TestReplacedHolderOnAWrongImageStaysUntilTheRightOneIsBack(t *testing.T) {
 	inLabOf(t, 4, func(t *testing.T, l *lab) {
