@@ -116,9 +116,11 @@ func TestBackupWaitCountsOnlyAStoredProofAfterALostManifest(t *testing.T) {
 		a.awaitArchived(disk)
 		w.bucket.SetFaults(archivetest.Faults{Denies: "heads"}, 0, 1, 2)
 		noProofs.Store(false)
-		w.await("the comparison", func() bool { p := poll().Proof; return p != nil && !p.Time.IsZero() })
-		if verdict.Complete {
-			w.t.Error("the wait has ended, although the manifest lacks the proof")
+		for range 60 {
+			time.Sleep(10 * time.Second) // virtual time, in which the comparison ends
+			if poll(); verdict.Complete {
+				w.t.Fatal("the wait has ended, although the manifest lacks the proof")
+			}
 		}
 		w.bucket.SetFaults(archivetest.Faults{}, 0, 1, 2)
 		w.await("the stored proof", func() bool { poll(); return verdict.Complete })

@@ -112,7 +112,8 @@ func (a *Archiver) tendProof(now time.Time) {
 	}
 }
 
-// reportUnproven sets st.Unproven and st.UnprovenSnapshot. st may be nil.
+// reportUnproven sets st.Unproven and st.UnprovenSnapshot. It hides a proof that a restore needs and cannot see yet, so
+// that `backup wait` does not count it. st may be nil.
 func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 	a.mu.Lock()
 	usable := a.usable
@@ -120,11 +121,11 @@ func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 	if st == nil || st.Bases == 0 || usable == nil {
 		return
 	}
+	st.UnprovenSnapshot = a.awaitedSnapshot() // first, because a proof that ends meanwhile may be owed
 	st.Unproven = !a.up.HasProven(*usable) || a.up.OwesProof()
-	if st.Proof != nil && a.up.OwesProof() { // `backup wait` must not count a proof that a restore cannot see yet
-		st.Proof.Number = 0
+	if st.Proof != nil && a.up.OwesProof() {
+		st.Proof.Time, st.Proof.Number = time.Time{}, 0
 	}
-	st.UnprovenSnapshot = a.awaitedSnapshot()
 	if (st.Unproven || st.UnprovenSnapshot != "") && st.Proof != nil && a.v.Suspect() {
 		st.Proof.Failure = errOwnCopyDiffers.Error()
 	}
