@@ -221,7 +221,7 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 	})
 }
 
-// Bug: a copy that was resynced without the list of snapshots dropped them from the description.
+// A copy that was resynced without the list of snapshots cannot know that they are gone.
 func TestDescriptionKeepsTheSnapshotsWhileTheirListIsUnknown(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -156,7 +156,7 @@ func TestReplacedHolderNeedsAFlagForItsRetirementWhileTheVolumeCannotTell(t *tes
 	})
 }
 
-// Bug: the finding named only the silent server, so the one that had the snapshot could be retired without a flag.
+// The finding must name the server that has the snapshot, and not only the silent one.
 func TestReplacedHolderNeedsAFlagForItsRetirementWhileTheListIsUnknown(t *testing.T) {
 	inLabOf(t, 4, func(t *testing.T, l *lab) {
 		ctx, op := t.Context(), l.Operator
