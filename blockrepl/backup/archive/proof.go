@@ -30,7 +30,7 @@ type Proof struct {
 	// Sum is the header checksum of the record Number, and Digest the total of the volume's digests after that record.
 	Sum    uint64 `json:"sum,string"`
 	Digest uint64 `json:"digest,string"`
-	// Earliest is the first number that was ever proven.
+	// Earliest is the lowest number that was ever proven.
 	Earliest record.Seq `json:"earliest,omitempty"`
 	// Unjudged is the newest break whose earlier bases could not be compared with the repaired volume, or 0.
 	Unjudged record.Seq `json:"unjudged,omitempty"`
@@ -72,7 +72,7 @@ func (p *Proof) NoteVolume(base BaseName, at record.Pos, c *Comparison, now time
 		p.Sum = at.Sum
 		p.Digest = c.Digests.Total()
 		p.UncheckedBytes = c.UncheckedBytes
-		p.Earliest = cmp.Or(p.Earliest, at.Seq)
+		p.Earliest = min(cmp.Or(p.Earliest, at.Seq), at.Seq) // the volume may have gone back
 	}
 	p.Base = base.ObjectName()
 	p.Replaced = false

@@ -39,6 +39,40 @@ func TestRestoreRefusesWhatARebuiltManifestHasForgotten(t *testing.T) {
 	}
 }
 
+// Bug: the newest state was refused until the volume had reached the number of its first proof again.
+func TestProofAfterARebuiltManifestCountsForAVolumeThatWentBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := storetest.NewMemoryStore()
+		w := modeltest.NewWorld(t, 5, nil, m)
+		w.Busy = 0
+		w.Put(0, 1<<20)
+		base := w.NextBase(retention.Keep{})
+		w.Scatter(20, 1<<20)
+		w.Send(0, false)
+		delete(m.Objects, w.Up[1].Archive.ManifestName())
+		prove := func(i int) {
+			w.Send(i, false)
+			w.Up[i].ChangeProof(time.Now(), func(p *archive.Proof) { p.NoteVolume(base.BaseName, w.Last(), new(archive.Comparison), time.Now()) })
+			w.Send(i, false)
+		}
+		prove(1) // this server has never read the manifest
+		abandoned := w.Last()
+		revert(w, base.At.Seq)
+		w.Scatter(3, 1<<20)
+		prevail(w)
+		prove(0)
+
+		a := w.Up[0].Archive
+		if p, err := restore.NewPlan(t.Context(), a, modeltest.Through(w.Commit)); err != nil || p.Manifest.Rebuilt == 0 || p.MayBeWrong(p.Manifest) {
+			t.Errorf("the proven newest state is refused, or the manifest was not rebuilt: %v", err)
+		}
+		abandoned.Seq-- // no proof has covered this state
+		if p, err := restore.PlanPosition(t.Context(), a, abandoned); err != nil || !p.MayBeWrong(p.Manifest) {
+			t.Errorf("the proof counts for the abandoned branch: %v", err)
+		}
+	})
+}
+
 func TestStoredMarkOfARebuiltManifestKeepsItsMeaning(t *testing.T) {
 	var h archive.Manifest
 	if err := archive.DecodeJSON([]byte(`{"rebuilt":7}`), &h); err != nil || h.Rebuilt != 7 {

@@ -45,6 +45,7 @@ func PlanPosition(ctx context.Context, a *archive.Archive, at record.Pos) (*Plan
 		end := inv.Segments[i]
 		first := archive.NewChains(inv.Segments).To(end.To, 0)[0]
 		h.Timelines = []archive.Timeline{{From: archive.TimedPos{Pos: first.From, Time: first.Time}, To: archive.TimedPos{Pos: end.To, Time: end.Time}}}
+		h.Proof.Earliest = 0 // that proof may be of another branch
 	}
 	p, err := planMoment(ctx, a, inv, upTo(at.Seq))
 	if errors.Is(err, ErrNoPoint) && !errors.Is(err, ErrFilling) {

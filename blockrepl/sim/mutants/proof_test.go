@@ -65,6 +65,12 @@ var proving = area{"blockrepl", []mutation{
 	{"count a proof that a rebuilt manifest lacks", test("TestBackupWaitCountsOnlyAStoredProofAfterALostManifest"), edits{
 		{"st.Proof != nil && a.up.OwesProof()", "false"},
 	}},
+	{"ignore the proof of a volume that went back", test("TestProofAfterARebuiltManifestCountsForAVolumeThatWentBack"), edits{
+		{"min(cmp.Or(p.Earliest, at.Seq), at.Seq)", "cmp.Or(p.Earliest, at.Seq)"},
+	}},
+	{"count a proof for an abandoned branch", test("TestProofAfterARebuiltManifestCountsForAVolumeThatWentBack"), edits{
+		{"h.Proof.Earliest = 0 //", "//"},
+	}},
 	{"rebuild a manifest without its abandoned chains", test("TestRebuiltManifestListsTheAbandonedChain"), edits{
 		{"u.SuspectFork() // the lost manifest", "// the lost manifest"},
 	}},
