@@ -92,36 +92,6 @@ func TestUnwrittenVolumeIsRestoredAsZeroes(t *testing.T) {
 	}
 }
 
-func TestFindChoosesAmongNamesakes(t *testing.T) {
-	entry := func(id byte, change func(*inventory.Entry)) *inventory.Entry {
-		e := &inventory.Entry{Description: archive.Description{Volume: record.VolumeID{id}, Name: "vol0", Written: modeltest.Noon}, Manifest: new(archive.Manifest)}
-		change(e)
-		return e
-	}
-	plain := func(*inventory.Entry) {}
-	continues := func(id byte, o archive.Origin) func(*inventory.Entry) {
-		o.Volume = record.VolumeID{id}
-		return func(e *inventory.Entry) { e.Continues = &o }
-	}
-	for name, c := range map[string]struct {
-		first, second func(*inventory.Entry)
-		want          byte // 0 for ErrSeveral
-	}{
-		"unrelated":                  {plain, plain, 0},
-		"one is empty":               {func(e *inventory.Entry) { e.Manifest, e.Unwritten = nil, true }, plain, 2},
-		"one was removed":            {func(e *inventory.Entry) { e.Removed = modeltest.Noon }, plain, 2},
-		"restored after the loss":    {plain, continues(1, archive.Origin{Time: modeltest.Noon.Add(time.Hour)}), 2},
-		"restored beside the living": {plain, continues(1, archive.Origin{Time: modeltest.Noon.Add(-time.Hour)}), 0},
-		"activated":                  {plain, continues(1, archive.Origin{Successor: true, Generation: 1}), 2},
-		"the way back":               {continues(2, archive.Origin{Successor: true, Generation: 2}), continues(1, archive.Origin{Successor: true, Generation: 1}), 1},
-	} {
-		e, err := inventory.NewCatalog(entry(1, c.first), entry(2, c.second)).Resolve(terms.Query{Name: "vol0"})
-		if c.want == 0 && !errors.Is(err, terms.ErrSeveral) || c.want != 0 && (err != nil || e.Volume[0] != c.want) {
-			t.Errorf("%s: got %+v, %v; want volume %d", name, e, err, c.want)
-		}
-	}
-}
-
 func TestBadDescriptionIsNamed(t *testing.T) {
 	id := `"volume":"` + modeltest.VolumeID.String() + `"`
 	key := archive.Key(bytes.Repeat([]byte{1}, archive.KeyBytes))

@@ -42,13 +42,6 @@ func (e *Entry) asVolume() terms.Volume {
 	return v
 }
 
-// NewCatalog returns a catalog of the given entries, without reading a store.
-func NewCatalog(entries ...*Entry) *Catalog {
-	c := &Catalog{Entries: entries, store: "the archive"}
-	c.index(nil)
-	return c
-}
-
 // index sorts the entries and builds c.byID and c.History. successors are the stored notes of activated standbys.
 func (c *Catalog) index(successors []*archive.Description) {
 	c.byID = map[record.VolumeID]*Entry{}
