@@ -117,7 +117,7 @@ func TestBackupWaitCountsOnlyAStoredProofAfterALostManifest(t *testing.T) {
 		w.bucket.SetFaults(archivetest.Faults{Denies: "heads"}, 0, 1, 2)
 		noProofs.Store(false)
 		for range 60 {
-			time.Sleep(10 * time.Second) // virtual time, in which the comparison ends
+			time.Sleep(10 * time.Second) // virtual time, in which the comparison ends, and the other server becomes the sender
 			if poll(); verdict.Complete {
 				w.t.Fatal("the wait has ended, although the manifest lacks the proof")
 			}

@@ -411,9 +411,9 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 		return err
 	}
 	defer release()
-	unsaved := a.proving.unsaved.Swap(false)
+	a.proving.unsaved.Store(false)
 	gap, err := a.up.Send(ctx)
-	if unsaved && err != nil {
+	if err != nil { // also if this server has changed nothing, because it may have adopted the former sender's proof
 		a.proving.unsaved.Store(true)
 	}
 	if gap != "" {

@@ -53,7 +53,7 @@ var (
 // proofWork is the state of proving a volume's archive.
 type proofWork struct {
 	job     *jobs.Job
-	unsaved atomic.Bool                     // this server has changed the proof, and has yet to store the manifest
+	unsaved atomic.Bool                     // the stored manifest may lack a change of the proof
 	mending atomic.Pointer[archive.Mending] // what the last comparison of the volume has found wrong, or nil
 
 	// Only the rounds use these two fields.

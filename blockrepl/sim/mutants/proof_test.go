@@ -65,6 +65,10 @@ var proving = area{"blockrepl", []mutation{
 	{"count a proof that a rebuilt manifest lacks", test("TestBackupWaitCountsOnlyAStoredProofAfterALostManifest"), edits{
 		{"st.Proof != nil && a.up.OwesProof()", "false"},
 	}},
+	{"never store an adopted proof after a failure", test("TestBackupWaitCountsOnlyAStoredProofAfterALostManifest"), edits{
+		{"a.proving.unsaved.Store(false)", "unsaved := a.proving.unsaved.Swap(false)"},
+		{"if err != nil { // also if this server has changed nothing", "if unsaved && err != nil { //"},
+	}},
 	{"ignore the proof of a volume that went back", test("TestProofAfterARebuiltManifestCountsForAVolumeThatWentBack"), edits{
 		{"min(cmp.Or(p.Earliest, at.Seq), at.Seq)", "cmp.Or(p.Earliest, at.Seq)"},
 	}},
