@@ -63,11 +63,15 @@ func TestProofAfterARebuiltManifestCountsForAVolumeThatWentBack(t *testing.T) {
 		prove(0)
 
 		a := w.Up[0].Archive
-		if p, err := restore.NewPlan(t.Context(), a, modeltest.Through(w.Commit)); err != nil || p.Manifest.Rebuilt == 0 || p.MayBeWrong(p.Manifest) {
-			t.Errorf("the proven newest state is refused, or the manifest was not rebuilt: %v", err)
+		h, err := a.Manifest(t.Context()) // a restore judges by the catalog's copy, not by the plan's
+		if err != nil || h.Rebuilt == 0 {
+			t.Fatalf("got %+v, %v; want a rebuilt manifest", h, err)
+		}
+		if p, err := restore.NewPlan(t.Context(), a, modeltest.Through(w.Commit)); err != nil || p.MayBeWrong(h) {
+			t.Errorf("the proven newest state is refused: %v", err)
 		}
 		abandoned.Seq-- // no proof has covered this state
-		if p, err := restore.PlanPosition(t.Context(), a, abandoned); err != nil || !p.MayBeWrong(p.Manifest) {
+		if p, err := restore.PlanPosition(t.Context(), a, abandoned); err != nil || !p.MayBeWrong(h) {
 			t.Errorf("the proof counts for the abandoned branch: %v", err)
 		}
 	})

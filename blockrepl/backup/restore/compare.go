@@ -296,7 +296,7 @@ func (p *Plan) MayBeWrong(h *archive.Manifest) bool {
 
 // isForgotten reports whether the plan's base is older than the rebuilt manifest h, and no later proof covers the state.
 func (p *Plan) isForgotten(h *archive.Manifest) bool {
-	return p.Base.At.Seq <= h.Rebuilt && h.Forgets(p.lastNumber())
+	return p.Base.At.Seq <= h.Rebuilt && (h.Forgets(p.lastNumber()) || p.aside && h.Rebuilt != 0)
 }
 
 // possibleDifference returns the difference that a comparison has found, and that may concern the plan's state, or nil.

@@ -37,7 +37,8 @@ func PlanPosition(ctx context.Context, a *archive.Archive, at record.Pos) (*Plan
 		return nil, err
 	}
 	h := inv.Manifest
-	if len(h.Timelines) == 0 || h.End().Sum != at.Sum || h.End().Seq < at.Seq {
+	aside := len(h.Timelines) == 0 || h.End().Sum != at.Sum || h.End().Seq < at.Seq
+	if aside {
 		i := slices.IndexFunc(inv.Segments, func(p archive.LogSegment) bool { return p.To.Sum == at.Sum && p.To.Seq >= at.Seq })
 		if i < 0 {
 			return nil, objstore.Absent(fmt.Sprintf("no branch of volume %s in the archive leads to %v; it may have expired", h.Name, at))
@@ -45,7 +46,6 @@ func PlanPosition(ctx context.Context, a *archive.Archive, at record.Pos) (*Plan
 		end := inv.Segments[i]
 		first := archive.NewChains(inv.Segments).To(end.To, 0)[0]
 		h.Timelines = []archive.Timeline{{From: archive.TimedPos{Pos: first.From, Time: first.Time}, To: archive.TimedPos{Pos: end.To, Time: end.Time}}}
-		h.Proof.Earliest = 0 // that proof may be of another branch
 	}
 	p, err := planMoment(ctx, a, inv, upTo(at.Seq))
 	if errors.Is(err, ErrNoPoint) && !errors.Is(err, ErrFilling) {
@@ -54,6 +54,7 @@ func PlanPosition(ctx context.Context, a *archive.Archive, at record.Pos) (*Plan
 	if err != nil {
 		return nil, err
 	}
+	p.aside = aside
 	return p, p.includeResizes(ctx)
 }
 

@@ -73,7 +73,7 @@ var proving = area{"blockrepl", []mutation{
 		{"min(cmp.Or(p.Earliest, at.Seq), at.Seq)", "cmp.Or(p.Earliest, at.Seq)"},
 	}},
 	{"count a proof for an abandoned branch", test("TestProofAfterARebuiltManifestCountsForAVolumeThatWentBack"), edits{
-		{"h.Proof.Earliest = 0 //", "//"},
+		{"p.aside = aside", ""},
 	}},
 	{"rebuild a manifest without its abandoned chains", test("TestRebuiltManifestListsTheAbandonedChain"), edits{
 		{"u.SuspectFork() // the lost manifest", "// the lost manifest"},
