@@ -45,7 +45,7 @@ type Plan struct {
 	read     []archive.LoadedSegment      // segments already downloaded in the search for fills
 	bases    []archive.BaseName           // all bases in the store
 	sizes    map[archive.LogSegment]int64 // of the segments to replay that are larger than ChunkBytes
-	aside    bool                         // the plan may be of a branch that the manifest's proof is not about
+	aside    bool                         // the plan may leave the living branch, so that branch's proof does not count
 	until    Until
 	check    func(*record.Record) error // nil, or may refuse a record that until includes
 	Archive  *archive.Archive           // holds the objects; Restore changes its Store and Decoding

@@ -112,8 +112,8 @@ func (a *Archiver) tendProof(now time.Time) {
 	}
 }
 
-// reportUnproven sets st.Unproven and st.UnprovenSnapshot. It hides a proof that a restore needs and cannot see yet, so
-// that `backup wait` does not count it. st may be nil.
+// reportUnproven sets st.Unproven and st.UnprovenSnapshot. It hides the proof while a rebuilt manifest lacks it, because
+// `backup wait` would otherwise succeed while a restore refuses. st may be nil.
 func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 	a.mu.Lock()
 	usable := a.usable
@@ -121,7 +121,7 @@ func (a *Archiver) reportUnproven(st *client.ArchiveStatus) {
 	if st == nil || st.Bases == 0 || usable == nil {
 		return
 	}
-	st.UnprovenSnapshot = a.awaitedSnapshot() // first, because a proof that ends meanwhile may be owed
+	st.UnprovenSnapshot = a.awaitedSnapshot() // before OwesProof, which then sees a snapshot's proof that has just ended
 	st.Unproven = !a.up.HasProven(*usable) || a.up.OwesProof()
 	if st.Proof != nil && a.up.OwesProof() {
 		st.Proof.Time, st.Proof.Number = time.Time{}, 0
