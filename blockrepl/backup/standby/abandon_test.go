@@ -179,3 +179,67 @@ func TestActivationOfAForkedSourceIsRefused(t *testing.T) {
 		})
 	}
 }
+
+// The rebuilt manifest has a proof of a lower number than the standby's, so the activation is not refused for the rebuilding.
+func TestActivationGivesNoAbandonedStateAfterALostManifest(t *testing.T) {
+	for _, story := range []lostBranch{{}, {lostFirst: true}, {laterWrites: 40}, {lostFirst: true, laterWrites: 40}} {
+		t.Run(fmt.Sprintf("%+v catches up", story), func(t *testing.T) {
+			story.play(t, func(w *world) {
+				if got := w.b.activate(client.ActivateRequest{Volumes: []string{disk}})[0]; got.Failure != "" {
+					w.t.Fatal(got.Failure)
+				}
+				w.b.want(disk, "", row(1, 0, 3))
+			})
+		})
+		t.Run(fmt.Sprintf("%+v cannot catch up", story), func(t *testing.T) {
+			story.play(t, func(w *world) {
+				w.loseAll("chunks/")
+				if got := w.b.activate(client.ActivateRequest{Volumes: []string{disk}})[0]; !strings.Contains(got.Failure, "has abandoned") {
+					w.t.Errorf("got %+v, want a refusal", got)
+				}
+			})
+		})
+	}
+}
+
+// lostBranch is a story in which a source goes back and loses its manifest, while its standby cannot read the archive.
+type lostBranch struct {
+	lostFirst   bool // the manifest is lost before the source goes back, instead of afterwards
+	laterWrites int  // by the source, after the proof of its new branch; 40 take it past the standby's number
+}
+
+// play calls check once the source has died, and the standby can read the archive again.
+func (story lostBranch) play(t *testing.T, check func(*world)) {
+	(&world{tune: rareAudits}).begin(t, 1, 1, func(w *world) {
+		a, b := w.a, w.b
+		loseManifest := func() {
+			a.killAll()
+			w.loseAll("heads/")
+			a.startAll()
+			w.await("the mended backup", a.vouches)
+		}
+		a.create(disk, 8*slotApart)
+		a.put(disk, 1, 0)
+		a.awaitArchived(disk)
+		b.follow(client.FollowRequest{})
+		putBack := a.saveMachines()
+		a.put(disk, 2, slices.Repeat([]int{1}, 20)...)
+		b.awaitSameRecord(a, disk)
+		b.faults(storeGone)
+		if story.lostFirst {
+			a.put(disk, 2, 1)
+			loseManifest()
+		}
+		putBack()
+		a.put(disk, 3, 2)
+		w.await("the backup", a.vouches)
+		if !story.lostFirst {
+			loseManifest()
+		}
+		a.put(disk, 3, slices.Repeat([]int{2}, story.laterWrites)...)
+		w.await("the backup of the later writes", a.vouches)
+		a.killAll()
+		b.faults(archivetest.Faults{})
+		check(w)
+	})
+}
