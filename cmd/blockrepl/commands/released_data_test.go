@@ -35,6 +35,7 @@ func TestDataOfEveryReleaseOpensWhole(t *testing.T) {
 		{"0.5.0", 4, 5},
 		{"0.5.0-then-0.6.0", 4, 5},
 		{"0.6.0", 4, 6},
+		{"0.7.0", 4, 7},
 	} {
 		t.Run(release.name, func(t *testing.T) {
 			t.Parallel()
