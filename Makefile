@@ -89,7 +89,7 @@ test: $(if $(CI),s3)
 	.ci/deps list $(CLIENTS) && exit $$status
 
 ## test-all: all tests with all their rounds, also those with real kernels, browsers and plugins
-test-all: deps $(if $(CI),s3 uml)
+test-all: deps released $(if $(CI),s3 uml)
 	@BLOCKREPL_KERNEL=$(KERNEL) .ci/test all -p $(TESTPACKAGES) -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
 	.ci/deps list $(PACKAGES) && exit $$status
 
@@ -116,12 +116,18 @@ campaign:
 	$(MAKE) gate PARTS=
 	$(MAKE) search PARTS= SEARCHTIME=0
 
+# The tests of upgrades build earlier releases. With an empty build cache that takes all processors for minutes, and a
+# simulator that runs meanwhile would count as stuck.
+.PHONY: released
+released: deps
+	go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run '^TestCommitsAreTheirReleases$$'
+
 # `go run` would not pass a SIGTERM on.
 campaign-runner:
 	go build -o bin/campaign/run ./.ci/campaign
 
 # The gate and the search install the same packages, because a new package discards the gate's results.
-campaign-deps: campaign-runner deps s3
+campaign-deps: campaign-runner deps s3 released
 	@.ci/deps install btrfs-progs postgresql ansible-core cryptsetup-bin $(if $(shell command -v npm),,npm)
 	.ci/kernel bin/kernel new old tools shares qemu
 

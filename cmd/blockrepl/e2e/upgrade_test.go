@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
 // TestServersAreUpgradedTogether upgrades all servers under load, as docs/servers/upgrade.md describes for a release
@@ -56,6 +58,15 @@ const (
 	// refusedCommit is release 0.5.0, the newest one beside which this program does not run.
 	refusedCommit = "a2007947"
 )
+
+// `make released` runs this test to fill the build cache for the others.
+func TestCommitsAreTheirReleases(t *testing.T) {
+	for commit, release := range map[string]string{previousCommit: wire.PreviousRelease, refusedCommit: "0.5.0"} {
+		if got := tool(t, releasedProgram(t, commit), "version"); !strings.HasPrefix(got, "blockrepl "+release) {
+			t.Errorf("%s is %q, want %s", commit, got, release)
+		}
+	}
+}
 
 func hasCommit(commit string) bool {
 	return exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() == nil
