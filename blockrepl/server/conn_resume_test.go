@@ -79,17 +79,37 @@ func TestDelayedAttachFails(t *testing.T) {
 	})
 }
 
+// settledPair returns two healthy servers whose link will stay. Servers that start at the same moment dial each other,
+// and the second link can replace the first when both already are healthy.
+func settledPair(t *testing.T) *cluster {
+	c := newMemCluster(t, 2, nil)
+	c.Hasty = false
+	c.Start(0, 1)
+	c.AwaitHealthy(0, 1)
+	// Until then, a client of the slave waits for the volume's creation, and meets none of the later checks.
+	c.Await(1, "the first record is applied", func(s VolumeStatus) bool { return s.Applied > 0 })
+	return c
+}
+
+// beginRollback has the master number the mark that begins a rollback. It does not wait for the commit.
+func (c *cluster) beginRollback() {
+	c.T.Helper()
+	before := c.Status(0).Last
+	c.Vol(0).Post(replica.CommitMark{Command: writers.Rollback{Name: "undo", To: 1}.Begin()})
+	synctest.Wait()
+	if st := c.Status(0); st.Last == before {
+		c.T.Errorf("the master has not numbered the mark; it is %s: %s", st.State, st.Reason)
+	}
+}
+
 // Bug: a server that learned of a rollback while a client was connecting let that client in.
 func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 2, nil)
-		c.Start(0, 1)
-		c.AwaitHealthy(0, 1)
-		master, slave, thaw := c.Vol(0), c.Vol(1), make(chan struct{})
-		slave.OnLoop(func() { <-thaw })
+		c := settledPair(t)
+		thaw := make(chan struct{})
+		c.Vol(1).OnLoop(func() { <-thaw })
 		synctest.Wait()
-		master.Post(replica.CommitMark{Command: writers.Rollback{Name: "undo", To: 1}.Begin()})
-		synctest.Wait()
+		c.beginRollback()
 		go func() {
 			synctest.Wait() // until Connect waits for the loop
 			close(thaw)
@@ -101,12 +121,9 @@ func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 // Bug: a client could read until the sweep disconnected it, so also the content that the rollback was replacing.
 func TestNoReadIsAnsweredOnceARollbackHasBegun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 2, nil)
-		c.Start(0, 1)
-		c.AwaitHealthy(0, 1)
+		c := settledPair(t)
 		conns := []*servertest.Conn{c.Connect(0, "vm"), c.Connect(1, "vm")}
-		c.Vol(0).Post(replica.CommitMark{Command: writers.Rollback{Name: "undo", To: 1}.Begin()})
-		synctest.Wait()
+		c.beginRollback()
 		for i, conn := range conns {
 			if served, _ := conn.ReadNow(make([]byte, 512), 0); served {
 				t.Errorf("server %d has served a read at once", i)
