@@ -1,5 +1,5 @@
 # `make image` builds it. It holds the server and the driver.
-image: blockrepl-csi:0.7.0-dev
+image: blockrepl-csi:0.7.0
 imagePullSecrets: []
 
 # See docs/kubernetes/kubernetes-servers.md.
