@@ -83,10 +83,10 @@ func TestDelayedAttachFails(t *testing.T) {
 // and the second link can replace the first when both already are healthy.
 func settledPair(t *testing.T) *cluster {
 	c := newMemCluster(t, 2, nil)
-	c.Hasty = false
+	c.Hasty = false // start them one after the other
 	c.Start(0, 1)
 	c.AwaitHealthy(0, 1)
-	// Until then, a client of the slave waits for the volume's creation, and meets none of the later checks.
+	// A slave without a committed record makes a client wait, who then misses the checks that these tests are about.
 	c.Await(1, "the first record is applied", func(s VolumeStatus) bool { return s.Applied > 0 })
 	return c
 }
