@@ -32,7 +32,8 @@ for argument; do
 	*) line="$line $argument" ;;
 	esac
 done
+# The processor lacks cx16, because the cmpxchg16b of QEMU 7.2 can corrupt the flags, and the guest's kernel then panics.
 # shellcheck disable=SC2086 # devices holds several arguments
-exec qemu-system-x86_64 -accel tcg -cpu qemu64,+rdrand -nodefaults -display none -serial stdio -no-reboot -m "$memory" \
+exec qemu-system-x86_64 -accel tcg -cpu qemu64,+rdrand,-cx16 -nodefaults -display none -serial stdio -no-reboot -m "$memory" \
 	-object "memory-backend-memfd,id=memory,size=$memory,share=on" -machine q35,memory-backend=memory $devices \
 	-kernel vmlinuz -initrd initrd -append "$line" </dev/null
