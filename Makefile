@@ -129,7 +129,7 @@ campaign-runner:
 # The gate and the search install the same packages, because a new package discards the gate's results.
 campaign-deps: campaign-runner deps s3 released
 	@.ci/deps install btrfs-progs postgresql ansible-core cryptsetup-bin $(if $(shell command -v npm),,npm)
-	.ci/kernel bin/kernel new old tools shares qemu
+	.ci/kernel bin/kernel new old tools shares suites qemu
 
 ## campaign-kube: a gate for Kubernetes: the chart, its scenarios with both kinds of servers, and Kubernetes' own tests.
 ## It takes over two hours, and resumes after an interruption; PARTS=kube-hosts runs only one
