@@ -1,7 +1,7 @@
 # blockrepl: build, try, test. A fresh Debian 12 with Go, make and git is enough, and gcc for `make race`;
 # `make deps` (root) installs the NBD clients that the tests talk to.
 
-VERSION ?= 0.7.0
+VERSION ?= 0.8.0-dev
 COMMIT  := $(shell git rev-parse --short=12 HEAD 2>/dev/null)
 DATE    := $(shell git log -1 --format=%cs 2>/dev/null)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.date=$(DATE)
@@ -120,7 +120,7 @@ campaign:
 # simulator that runs meanwhile would count as stuck.
 .PHONY: released
 released: deps
-	go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run '^TestCommitsAreTheirReleases$$'
+	go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run '^TestCommitIsThePreviousRelease$$'
 
 # `go run` would not pass a SIGTERM on.
 campaign-runner:

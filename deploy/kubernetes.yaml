@@ -317,7 +317,7 @@ spec:
       imagePullSecrets: []
       initContainers:
         - name: modprobe
-          image: blockrepl-csi:0.7.0
+          image: blockrepl-csi:0.8.0-dev
           # The host's own modprobe reads modules that are compressed in another way, such as Alpine's.
           command:
             - sh
@@ -331,7 +331,7 @@ spec:
             - {name: host, mountPath: /host, readOnly: true, mountPropagation: HostToContainer}
       containers:
         - name: driver
-          image: blockrepl-csi:0.7.0
+          image: blockrepl-csi:0.8.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --node=$(NODE)
@@ -412,7 +412,7 @@ spec:
       imagePullSecrets: []
       containers:
         - name: server
-          image: blockrepl-csi:0.7.0
+          image: blockrepl-csi:0.8.0-dev
           command: [blockrepl-agent]
           args:
             - --node=$(NODE)
@@ -473,12 +473,12 @@ spec:
                 matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
       containers:
         - name: driver
-          image: blockrepl-csi:0.7.0
+          image: blockrepl-csi:0.8.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --record-claims
             - --guards=blockrepl-guards
-            - --guard-image=blockrepl-csi:0.7.0
+            - --guard-image=blockrepl-csi:0.8.0-dev
             - --shares=blockrepl-shares
             - --probes=127.0.0.1:10813
             - --purge=false

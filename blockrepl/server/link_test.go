@@ -42,8 +42,8 @@ func (c *cluster) dialAsRelease(i int, id string, protocol uint16, version strin
 func TestServerOfAnOlderReleaseThanThePreviousIsRefused(t *testing.T) {
 	c := newCluster(t, 2, nil)
 	c.Start(1)
-	const way = "upgrade all servers to 0.6.0 first, or stop all servers once"
-	if _, err := c.dialAsRelease(1, "a", wire.OldestVersion, "0.5.0"); err == nil || !strings.Contains(err.Error(), way) {
+	const way = "upgrade all servers to " + wire.PreviousRelease + " first, or stop all servers once"
+	if _, err := c.dialAsRelease(1, "a", wire.OldestVersion-1, "0.5.0"); err == nil || !strings.Contains(err.Error(), way) {
 		t.Fatalf("got %v, want a refusal with %q", err, way)
 	}
 	c.Await(1, "the refusal in the status", func(VolumeStatus) bool {

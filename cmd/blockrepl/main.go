@@ -4,7 +4,7 @@ import "github.com/blockrepl/blockrepl/cmd/blockrepl/commands"
 
 // The linker sets these variables in a release build; see the Makefile.
 var (
-	version = "0.7.0"
+	version = "0.8.0-dev"
 	commit  = ""
 	date    = ""
 )

@@ -10,7 +10,7 @@ needs go buildah mmdebstrap mkfs.ext4
 # mmdebstrap and buildah mount things.
 [ -n "${KUBELAB_INSIDE:-}" ] || KUBELAB_INSIDE=1 exec flock -o "$cache/build.lock" nice unshare --mount ./build.sh "$@"
 containerfile=$repo/deploy/csi/Containerfile
-release=cb4167079 # 0.6.0
+release=545554410 # 0.7.0
 export CGO_ENABLED=0
 mkdir -p "$cache/images"
 

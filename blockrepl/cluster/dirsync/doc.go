@@ -25,7 +25,7 @@
 // # Format
 //
 // DATA/directory is a log of lines: 16 hexadecimal digits, a space, and the JSON of which they are the XXH3-64.
-// The first line is {"format":1}, or {"format":2} once the gate of an upgrade is open. The others are entries, which
+// The first line is {"format":2}, or {"format":3} once the gate of an upgrade is open. The others are entries, which
 // merge in any order, and {"merged":true} once the server has merged with a majority.
 // A change is appended, and the file is rewritten when most of it is outdated.
 // A damaged line is skipped; the server then counts toward no majority until it has merged with one again.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/logfile"
 )
@@ -21,10 +22,11 @@ import (
 // Comes from: changes to the directory's metadata. Does: appends them to the file DATA/directory, whose format is in
 // doc.go. Goes to: Open, at the server's next start.
 
-// The formats differ only in their number, which stores the gate of an upgrade: 0.6.0 refuses to start on format 2.
+// The formats differ only in their number, which stores the gate of an upgrade: the previous release refuses to start on
+// the higher one. Each release has a gate of its own, so the number rises with the protocol's. Format 2 came with protocol 8.
 const (
-	formatBeforeGate = 1
-	format           = 2
+	format           = wire.Version - 6
+	formatBeforeGate = format - 1
 )
 
 // Path returns the path of the file in a data directory.

@@ -1,6 +1,7 @@
 package dirsync
 
 import (
+	"fmt"
 	"log/slog"
 	"testing"
 	"testing/synctest"
@@ -81,13 +82,16 @@ func TestGateOpensOnlyAfterAMajorityHasAnswered(t *testing.T) {
 	})
 }
 
-func TestStoredGateIsRead(t *testing.T) {
-	d, err := Open(Options{Jobs: jobs.New(nil), Data: "testdata/format2", Files: datadir.OSFiles{}, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	servers := d.Metadata().Servers()
-	if !d.Upgraded() || !d.Merged() || len(servers) != 1 || servers[0].IsBehind(directory.Link{}) {
-		t.Errorf("the gate is open: %v; merged: %v; servers: %+v", d.Upgraded(), d.Merged(), servers)
+// Each file was stored behind an open gate. That of an earlier release must not open this release's gate.
+func TestStoredGateIsOpenOnlyForTheReleaseThatStoredIt(t *testing.T) {
+	for stored := 2; stored <= format; stored++ {
+		d, err := Open(Options{Jobs: jobs.New(nil), Data: fmt.Sprint("testdata/format", stored), Files: datadir.OSFiles{}, Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		servers, own := d.Metadata().Servers(), stored == format
+		if d.Upgraded() != own || !d.Merged() || len(servers) != 1 || servers[0].IsBehind(directory.Link{}) == own {
+			t.Errorf("format %d: the gate is open: %v; merged: %v; servers: %+v", stored, d.Upgraded(), d.Merged(), servers)
+		}
 	}
 }

@@ -13,9 +13,6 @@ import (
 
 // leaveBars adds to d the bars for the next volumes of the names: the given ones, and those of the volume's records.
 func (l *Volumes) leaveBars(ctx context.Context, d *directory.Volume, names []string, given []writers.Bar) {
-	if !l.Directory.Upgraded() {
-		return
-	}
 	t := l.Directory.Metadata()
 	for _, name := range names {
 		recorded, ok := l.legacy(ctx, d, t.InheritedBars(name, d.ID))
@@ -46,7 +43,7 @@ func (l *Volumes) legacy(ctx context.Context, d *directory.Volume, inherited []w
 // cutOff returns the bars for the clients that a removal disconnects, and that the records here may lack. Without a
 // master, the copies that are given up may have any client. A connected client may not have written yet.
 func (l *Volumes) cutOff(ctx context.Context, d *directory.Volume, at *Location, skip Override) (bars []writers.Bar) {
-	if d.State != directory.Living || !l.Directory.Upgraded() {
+	if d.State != directory.Living {
 		return nil
 	}
 	if skip.Majority && !at.Leased {

@@ -51,13 +51,9 @@ func (l *Volumes) CheckOverwrite(ctx context.Context, v Volume, id record.Server
 	}
 	e.Size = max(status.Size, status.Config.Size)
 	why, err := imagePart.Call(ctx, l.Relay, id, command{subject: subject{e}})
-	next := "start"
-	if l.Directory.Sees(id).Behind { // it would answer without a look at the path
-		next, err = "upgrade", errors.New("it runs an earlier release")
-	}
 	switch {
 	case err != nil:
-		err = fmt.Errorf("%w: server %s cannot say whether %s holds data there (%v); %s that server", ErrInUse, id, e.Image, err, next)
+		err = fmt.Errorf("%w: server %s cannot say whether %s holds data there (%v); start that server", ErrInUse, id, e.Image, err)
 		return fault.Because(client.CauseUnavailable, fault.WithFlagAdvice(err, "or, to overwrite whatever it holds, add --accept-loss"))
 	case why != "":
 		return fmt.Errorf("%w: server %s cannot hold a copy: %s", ErrInUse, id, why)

@@ -76,9 +76,9 @@ func TestVolumesAreKeptBesideThePreviousRelease(t *testing.T) {
 		c.awaitHealthy()
 	}
 
-	t.Log("the previous release's command changes nothing at a new server")
-	wantExit(t, cliOf(t, previous, "volume", "remove", "small", "--yes", "--admin", b.admin), 3, "upgrade")
-	wantExit(t, b.command("volume", "show", "small"), 0)
+	t.Log("each release's command works at a server of the other")
+	wantExit(t, cliOf(t, previous, "snapshot", "create", "small@old", "--admin", b.admin), 0)
+	wantExit(t, d.command("snapshot", "create", "small@new"), 0)
 
 	install(b, previous)
 	install(c.server("c"), previous)
@@ -91,7 +91,7 @@ func TestPreviousReleaseRefusesTheDataOfAnUpgradedCluster(t *testing.T) {
 	wantExit(t, a.command("status"), 0)
 	a.stop(syscall.SIGTERM)
 	out := cliOf(t, releasedProgram(t, previousCommit), "serve", "--config", a.conf)
-	if out.code != 1 || !strings.Contains(out.stderr, "directory has version 2") {
+	if out.code != 1 || !strings.Contains(out.stderr, "directory has version 3") {
 		t.Errorf("the previous release does not refuse the data: %v", out)
 	}
 }

@@ -53,7 +53,6 @@ func TestShareHandoverDuringAWholeUpgrade(t *testing.T) {
 		(&shareTrial{shareRig: rig}).measure("the upgrade", faultPauseAim, u.upgradeSites)
 		r.m.endLoad(file)
 		r.m.endLoad(r.disk)
-		r.must("blockrepl volume set vol0 heal_after=1h")
 		r.must("blockrepl share set files --lease 10s")
 		r.moveTo(r.hosts[0]) // the upgrade may have left the shares on either host
 		r.takeOver(r.hosts[1], func() { r.moveTo(r.hosts[1]) })

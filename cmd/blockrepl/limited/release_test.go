@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/cert"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
 // greeted is a fake that can also answer a hello.
@@ -56,14 +57,14 @@ func TestTooOldDoorIsRefusedAllButItsHello(t *testing.T) {
 	}
 	hello("0.5.0")
 	hello("0.5.0")
-	if a, err := ask(question{Ask: askExports}); err != nil || !strings.Contains(a.Refused, "upgrade it to 0.6.0") || a.Exports != nil {
+	if a, err := ask(question{Ask: askExports}); err != nil || !strings.Contains(a.Refused, "upgrade it to "+wire.PreviousRelease) || a.Exports != nil {
 		t.Errorf("0.5.0: got %+v, %v; want a refusal that names the way", a, err)
 	}
 	if _, err := ask(question{Ask: askTunnel}); err == nil {
 		t.Error("0.5.0 has opened a tunnel")
 	}
-	hello("0.6.0")
+	hello(wire.PreviousRelease)
 	if a, err := ask(question{Ask: askExports}); err != nil || len(a.Exports) != 1 {
-		t.Errorf("0.6.0: got %+v, %v; want its volume", a, err)
+		t.Errorf("the previous release: got %+v, %v; want its volume", a, err)
 	}
 }

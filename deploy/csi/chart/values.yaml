@@ -1,5 +1,5 @@
 # `make image` builds it. It holds the server and the driver.
-image: blockrepl-csi:0.7.0
+image: blockrepl-csi:0.8.0-dev
 imagePullSecrets: []
 
 # See docs/kubernetes/kubernetes-servers.md.

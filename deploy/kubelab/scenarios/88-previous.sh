@@ -1,5 +1,5 @@
 # Only with SERVERS=chart.
-# The chart and image of 0.6.0 are upgraded under a writer, rolled back before the last server, and upgraded for good.
+# The chart and image of 0.7.0 are upgraded under a writer, rolled back before the last server, and upgraded for good.
 timed "an empty cluster is up" lose_cluster
 kubectl create namespace "$NAMESPACE" >/dev/null
 helm install blockrepl-csi "$cache/previous/deploy/csi/chart" --namespace kube-system --set image=localhost/previous:lab,snapshots=true,groupSnapshots=true >/dev/null
@@ -11,8 +11,8 @@ ready writer
 writes writer
 # guards counts the running pods of drain guards, and their budgets.
 guards() { echo "$(kubectl -n blockrepl-guards get pods --field-selector status.phase=Running -o name | wc -l) $(kubectl -n blockrepl-guards get pdb -o name | wc -l)"; }
-old_servers() { ask '[.servers[] | select(.version | startswith("0.6.0")) | .server] | sort | join(" ")'; }
-# runs SERVER...: checks that just these run 0.6.0, that each server has its drain guard, and that the writer writes.
+old_servers() { ask '[.servers[] | select(.version | startswith("0.7.0")) | .server] | sort | join(" ")'; }
+# runs SERVER...: checks that just these run 0.7.0, that each server has its drain guard, and that the writer writes.
 runs() {
 	await 120 whole
 	is "$*" old_servers
@@ -21,7 +21,7 @@ runs() {
 }
 runs node1 node2 node3
 
-# Once all servers are upgraded, 0.6.0 refuses their data. So this copy of the chart replaces only the servers' pods that
+# Once all servers are upgraded, 0.7.0 refuses their data. So this copy of the chart replaces only the servers' pods that
 # the scenario deletes.
 cp -rT "$repo/deploy/csi/chart" "$state/stepwise"
 sed -i 's/type: RollingUpdate/type: OnDelete/' "$state/stepwise/templates/servers.yaml"
