@@ -255,10 +255,10 @@ type FromArchiveRequest struct {
 	// AcceptLoss restores a volume even if its archived description is damaged; the volume's options are then lost. It
 	// also allows a backup that may be wrong, or that is older than the requested state.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// IgnoreSpace restores the volume even if a server lacks the space for its estimated data. FromArchive sets
-	// CheckSpace to its opposite, because a server of 0.6.0 checks an admin's restore only on request.
+	// IgnoreSpace restores the volume even if a server lacks the space for its estimated data.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
-	CheckSpace  bool `json:"check_space,omitempty"`
+	// CheckSpace is ignored. Programs of 0.7.0 send it.
+	CheckSpace bool `json:"check_space,omitempty"`
 	// WithSnapshots also restores the named snapshots up to the requested state, with their times and holds. The
 	// target's name must end in PartialSuffix, and the target grows as necessary. AcceptLoss then leaves out the
 	// snapshots that the archive cannot supply.
@@ -336,7 +336,6 @@ func (c *Client) PlanRestore(ctx context.Context, volume string, q FromArchiveRe
 
 // FromArchive restores an archived volume into an existing volume that no client has written to.
 func (c *Client) FromArchive(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
-	q.CheckSpace = !q.IgnoreSpace
 	return command[FromArchiveReport](ctx, c, volume, "from-archive", q)
 }
 

@@ -25,8 +25,7 @@ func NumberOf(description string) string {
 	return ""
 }
 
-// CheckNumber returns an error if two results of NumberOf show that a client has reconnected to another state. A server of
-// 0.6.0 reports no number for a snapshot.
+// CheckNumber returns an error if two results of NumberOf show that a client has reconnected to another state.
 func CheckNumber(first, now string) error {
 	if first == "" || now == "" || first == now {
 		return nil

@@ -18,8 +18,6 @@ type GroupSnapshotRequest struct {
 	Remove bool `json:"remove,omitempty"`
 	// AsPlatform lets Remove delete snapshots of Kubernetes or Proxmox. Otherwise Remove refuses if any snapshot is held.
 	AsPlatform bool `json:"as_platform,omitempty"`
-	// UnlessHeld is ignored. Programs of 0.6.0 send it.
-	UnlessHeld bool `json:"unless_held,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing
 }
 

@@ -71,7 +71,7 @@ type SnapshotRequest struct {
 	// AsPlatform lets Remove delete a snapshot of Kubernetes or Proxmox, which is always held. No other held snapshot is
 	// ever removed.
 	AsPlatform bool `json:"as_platform,omitempty"`
-	// UnlessHeld is only for a server of 0.6.0, which removes a held snapshot for a peer that leaves this field out.
+	// UnlessHeld is ignored. Servers of 0.7.0 send it.
 	UnlessHeld bool `json:"unless_held,omitempty"`
 	// Hold protects the snapshot from expiring; see Snapshot.Held. If Existing is set, no snapshot is taken: the
 	// existing snapshot Name is held, or released if Hold is false.

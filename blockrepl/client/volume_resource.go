@@ -46,7 +46,7 @@ type VolumeResource struct {
 	UUID  string      `json:"uuid,omitempty"`  // read-only; a PATCH with another volume's uuid is refused
 	State VolumeState `json:"state,omitempty"` // the volume's health; read-only
 
-	// The answer to a PUT or a PATCH has the reports of the changes that were made, or would be. Servers of 0.6.0 send none.
+	// The answer to a PUT or a PATCH has the reports of the changes that were made, or would be.
 	Created *CreateReport `json:"created,omitempty"` // the report of a PUT; read-only
 	Resized *ResizeReport `json:"resized,omitempty"` // the report of a new size; read-only
 	Set     *SetReport    `json:"set,omitempty"`     // the report of new options; read-only

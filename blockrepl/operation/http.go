@@ -20,8 +20,7 @@ const BodyMax = 64 << 10
 // body.
 func ReadBody(body io.Reader, into any) error {
 	text, err := io.ReadAll(body)
-	// Programs of 0.6.0 always send this field in some requests, such as that of a rollback.
-	text = bytes.Replace(bytes.TrimSpace(text), []byte(`,"force":false`), nil, 1)
+	text = bytes.TrimSpace(text)
 	if err == nil && len(text) > 0 {
 		err = decodeStrictly(text, into)
 	}

@@ -40,8 +40,6 @@ type Route struct {
 	Adapter bool
 	// StartsJob makes a request without the parameter Wait an adapter: it starts a job, which Calls the route with Wait.
 	StartsJob bool
-	// Former marks a route to which servers of 0.6.0 forward a repair. No client can send it, and it is Internal too.
-	Former bool
 
 	PathNames Naming // what {name} stands for
 	Needs     NeedsFunc

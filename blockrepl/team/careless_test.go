@@ -80,7 +80,7 @@ var servedByDaemon = []string{"POST " + client.ImportPath, "POST " + client.Reco
 // operatorRoutes returns the routes that need a role and are open to an operator: those that change something, or the others.
 func operatorRoutes(changes bool) []operation.Route {
 	return slices.DeleteFunc(admin.Routes(plugs.All()...), func(rt operation.Route) bool {
-		return rt.Changes != changes || rt.Former || rt.Action == access.Enter || !access.Identity{Role: access.Operator}.Has(rt.Action)
+		return rt.Changes != changes || rt.Action == access.Enter || !access.Identity{Role: access.Operator}.Has(rt.Action)
 	})
 }
 

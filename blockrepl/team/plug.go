@@ -20,7 +20,7 @@ type service struct{ host *operation.Host }
 // Plug is the package's operation.Feature.
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
-	return operation.Plug{Start: s.serveTemplatesVersion, Routes: s.routes, Guards: s.guards(), Audit: s.newRecorder,
+	return operation.Plug{Routes: s.routes, Guards: s.guards(), Audit: s.newRecorder,
 		Report: s.addToReport, VolumeFacts: s.addProjectToVolume, Line: s.addProjectToLine,
 		ClusterStatus: s.addProjectsToStatus, List: s.addProjectsToList, Metrics: s.exportProjects}
 }

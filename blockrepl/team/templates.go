@@ -13,7 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/team/tenancy"
@@ -23,16 +22,6 @@ import (
 // Goes to: the directory, where the access check of a clone finds them.
 
 var holdOp = operation.RefTo[client.SnapshotResource, client.SnapshotResource]("snapshot hold")
-
-// templatesVersionRoute returns the version of a server's list of templates. Only a server of 0.6.0 asks for it, and
-// changes no template without the answers.
-var templatesVersionRoute = relay.Route[relay.None, uint64]{Path: "/peer/templates-version"}
-
-func (s *service) serveTemplatesVersion() {
-	templatesVersionRoute.Serve(s.host.Server.Relay, func(context.Context, relay.None) (uint64, error) {
-		return s.host.Server.Directory().Metadata().TemplateList().Version, nil
-	})
-}
 
 func (s *service) templateRoutes() []operation.Route {
 	return []operation.Route{{

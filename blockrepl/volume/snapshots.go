@@ -10,7 +10,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
@@ -119,11 +118,6 @@ type transferAdapter struct{ *Volume }
 func (v transferAdapter) Consistent() bool          { return v.published.consistent.Load() }
 func (v transferAdapter) Others() []record.ServerID { return v.host.Links.Others() }
 func (v transferAdapter) Restream()                 { v.host.Links.Restream(peerAdapter{v.Volume}) }
-
-func (v transferAdapter) CarriesNoSnapshots(id record.ServerID) bool {
-	l := v.host.Links.To(id)
-	return l != nil && !l.Private() && l.Version() < wire.PlainSnapshotsVersion
-}
 
 func (v transferAdapter) FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) (failed, absent []record.ServerID) {
 	for _, r := range v.host.Conditions(ctx, servers, StatusQuery{Volume: v.Name()}, wait) {

@@ -55,8 +55,6 @@ type heartbeat struct {
 	Count   uint64           `json:"count,omitempty"`
 	List    string           `json:"list,omitempty"`
 	Entries []HeartbeatEntry `json:"notices,omitempty"`
-	// AlwaysNew is set in every new heartbeat. If one lacks it, a server of 0.6.0 uploads each of its clones whole.
-	AlwaysNew bool `json:"always_new,omitempty"`
 }
 
 const (
@@ -178,7 +176,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 		}
 	}
 	w.count++
-	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries), AlwaysNew: true})
+	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries)})
 	renamed := name != w.name || list.name != w.list.name
 	if renamed { // even after an error, because the store may have received the heartbeat
 		w.earlier = []string{w.name, w.list.name}

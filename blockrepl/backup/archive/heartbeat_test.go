@@ -216,14 +216,3 @@ func TestHeartbeatOfRelease060IsRead(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
-
-func TestHeartbeatLetsTheClonesOfRelease060Share(t *testing.T) {
-	s := storetest.NewMemoryStore()
-	w := archive.NewHeartbeatWriter(s, nil, record.Incarnation{1})
-	if err := w.Put(t.Context(), modeltest.Noon, heartbeatEntriesOf(1)); err != nil {
-		t.Fatal(err)
-	}
-	if stored := s.Objects["heartbeats/"+w.Name()]; !bytes.Contains(stored, []byte(`"always_new":true`)) {
-		t.Errorf("got %q", stored)
-	}
-}

@@ -60,8 +60,7 @@ type Lock struct {
 }
 
 type lockJSON struct {
-	Server  string `json:"server"`
-	Seconds int    `json:"seconds,omitempty"` // LockFor; without it, release 0.6.0 respects the lock for 30 minutes
+	Server string `json:"server"`
 }
 
 // Lock locks the volume's archive for a server, or returns ErrLocked.
@@ -119,7 +118,7 @@ func (l *Lock) path() string { return objstore.Join(l.a.Dir(objstore.LocksDir), 
 
 func (l *Lock) put(ctx context.Context) error {
 	began := time.Now()
-	b, err := l.a.sealJSON(kindLock, l.path(), lockJSON{l.server, int(LockFor.Seconds())})
+	b, err := l.a.sealJSON(kindLock, l.path(), lockJSON{Server: l.server})
 	if err == nil {
 		err = l.a.Store.Put(ctx, l.path(), b, false)
 	}

@@ -16,7 +16,7 @@ func TestStoredLockKeepsItsFormat(t *testing.T) {
 		t.Errorf("got the suffix %s", archive.ReleasedSuffix)
 	}
 	var l archive.LockJSON
-	if err := archive.DecodeJSON([]byte(`{"server":"b","seconds":180,"deletes":true}`), &l); err != nil || l != (archive.LockJSON{Server: "b", Seconds: 180}) {
+	if err := archive.DecodeJSON([]byte(`{"server":"b","seconds":180,"deletes":true}`), &l); err != nil || l != (archive.LockJSON{Server: "b"}) {
 		t.Errorf("got %+v, %v", l, err)
 	}
 }

@@ -70,6 +70,5 @@ func (c caller) PlanRestore(ctx context.Context, volume string, q client.FromArc
 }
 
 func (c caller) FromArchive(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-	q.CheckSpace = !q.IgnoreSpace
 	return operation.Call(ctx, c.Host, restoreOp, c.on(volume), q)
 }

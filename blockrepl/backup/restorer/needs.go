@@ -26,8 +26,6 @@ var needsRoute = relay.Route[needsRequest, []retention.Need]{Path: "/peer/archiv
 
 type needsRequest struct {
 	Source record.VolumeID `json:"source"`
-	// ReadsPins is always set, because a server of 0.6.0 would otherwise search the archive for the pins and name them too.
-	ReadsPins bool `json:"reads_pins,omitempty"`
 }
 
 func (s *Service) localNeeds(_ context.Context, q needsRequest) (list []retention.Need, _ error) {
@@ -66,7 +64,7 @@ func (s *Service) Needs(ctx context.Context, a *archive.Archive) ([]retention.Ne
 	}
 	var known []retention.Need
 	servers := s.server.Directory().View().Where(func(o directory.Seen) bool { return !o.Door })
-	for _, r := range needsRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, needsRequest{Source: a.Volume, ReadsPins: true}) {
+	for _, r := range needsRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, needsRequest{Source: a.Volume}) {
 		known = append(known, r.Answer...)
 	}
 	ours, err := retention.Unmet(ctx, c, a, known)

@@ -47,8 +47,6 @@ type activated struct {
 	Lacks []string `json:"lacks,omitempty"` // the source's snapshots of which the standby has no copy
 	// WrongCopies lists the snapshots whose copies have differed, and have not been proven since.
 	WrongCopies []string `json:"wrong_copies,omitempty"`
-	// Rebuilt comes only from a master of 0.6.0, which activates without --accept-loss although the source's manifest was rebuilt.
-	Rebuilt bool `json:"rebuilt,omitempty"`
 	// Renamed is the source's name, if CheckName has prevented the activation.
 	Renamed string `json:"renamed,omitempty"`
 }

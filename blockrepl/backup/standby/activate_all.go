@@ -294,9 +294,6 @@ func (a *activating) report() (r client.ActivateReport) {
 	results := slices.SortedFunc(maps.Values(a.results), func(x, y activated) int { return cmp.Compare(x.Volume, y.Volume) })
 	for _, x := range results {
 		r.Volumes = append(r.Volumes, x.Activation)
-		if x.Rebuilt {
-			r.Warnings = append(r.Warnings, fmt.Sprintf("check the data of %s: its source's manifest had to be rebuilt, so the archive no longer knows whether this state was found wrong or was abandoned", x.Volume))
-		}
 		if len(x.WrongCopies) > 0 {
 			r.Warnings = append(r.Warnings, fmt.Sprintf("the snapshots %s of %s may hold wrong blocks; to get one from the archive: %v",
 				units.Some(x.WrongCopies, 5), x.Volume, finding.Run("backup restore", "NEW", "--source", fmt.Sprintf("%.8s", x.SourceUUID), "--at", "NAME")))

@@ -1,12 +1,9 @@
 package standby
 
 import (
-	"encoding/json"
-	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/backup/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -43,16 +40,5 @@ func TestStandbyRestsOnARebuiltManifestUntilAProof(t *testing.T) {
 		if got := f.restsOnRebuiltManifest(&writers.Standby{Has: writers.Moment{Seq: c.has}}); got != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
-	}
-}
-
-func TestActivationPassesOnTheWarningOfAMasterOfThePreviousRelease(t *testing.T) {
-	var answer activated
-	if err := json.Unmarshal([]byte(`{"volume": "disk", "rebuilt": true}`), &answer); err != nil {
-		t.Fatal(err)
-	}
-	a := activating{q: new(client.ActivateRequest), results: map[record.VolumeID]activated{{}: answer}}
-	if got := a.report().Warnings; len(got) != 1 || !strings.Contains(got[0], "check the data of disk") {
-		t.Errorf("got the warnings %q", got)
 	}
 }

@@ -23,8 +23,7 @@ import (
 // askEvery is how often a server asks even if the archive has everything, because the sender's audits go on.
 const askEvery = 10 * time.Minute
 
-// Progress is what a server tells the others about a volume's archive. A server of 0.6.0 sets and reads only the fields
-// up to LocksShared.
+// Progress is what a server tells the others about a volume's archive.
 type Progress struct {
 	Archive  string           `json:"archive,omitempty"` // "" if the server does not send the volume
 	Timeline archive.Timeline `json:"line"`
@@ -32,8 +31,6 @@ type Progress struct {
 	// NoBaseFor is for how long the server has certainly not been making a base. It is also set if the server does not send.
 	NoBaseFor time.Duration  `json:"no_base_for,omitempty"`
 	Proof     *archive.Proof `json:"proof,omitempty"`
-	// LocksShared is always set. Without it, a server of 0.6.0 uploads a locked clone whole.
-	LocksShared bool `json:"locks_shared,omitempty"`
 
 	Sender record.ServerID `json:"sender,omitzero"` // as far as the server knows
 	// Status is nil unless the server is the sender. The fields after it belong to it.
@@ -79,7 +76,7 @@ func (a *Archiver) isSender() bool {
 func (s *Service) Progress(q ProgressRequest) Progress {
 	found, ok := s.archivers.Load(q.Volume)
 	if !ok {
-		return Progress{LocksShared: true}
+		return Progress{}
 	}
 	a := found.(*Archiver)
 	if q.Names && !a.isSender() {
@@ -104,7 +101,7 @@ func (a *Archiver) spreadNews() {
 }
 
 func (a *Archiver) progress() Progress {
-	p := Progress{LocksShared: true, Sender: *cmp.Or(a.role.sender.Load(), new(record.ServerID))}
+	p := Progress{Sender: *cmp.Or(a.role.sender.Load(), new(record.ServerID))}
 	timeline, seen := a.up.Timeline()
 	if a.isSender() {
 		p.Version = a.stateVersion()
@@ -134,7 +131,7 @@ func (a *Archiver) progress() Progress {
 }
 
 // roleStep finds out who sends the volume, and how far that server has got. On the master it names another sender if
-// this one fails. A server whose master does not answer, or runs 0.6.0, chooses in the same way by itself.
+// this one fails. A server whose master does not answer chooses in the same way by itself.
 func (a *Archiver) roleStep(ctx context.Context) error {
 	r := &a.role
 	status, err := a.v.StatusSoon(ctx)

@@ -34,7 +34,6 @@
 //	view.go       the servers, as this one sees them
 //	file.go       the file, and the job that writes it
 //	serve.go      requests between servers
-//	encode.go     their form on a link
 //	spread.go     pushing changes and comparing digests
 //	commit.go     asking a majority
 //	lock.go       letting commands take turns; fetching all entries from a majority

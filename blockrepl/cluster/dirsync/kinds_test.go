@@ -291,7 +291,7 @@ func TestEntryOfALaterReleaseIsKeptAndForwarded(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
 		const later = `{"eleventh":{"version":1,"z":1,"a":18446744073709551615}}`
 		var q Request
-		w.must(json.Unmarshal([]byte(`{"entries":[{"follow":{"id":"x","url":"u","version":1}}],"newer":[`+later+`],"any_kind":[{"twelfth":7}]}`), &q))
+		w.must(json.Unmarshal([]byte(`{"entries":[{"follow":{"id":"x","url":"u","version":1}},`+later+`,{"twelfth":7}]}`), &q))
 		_, err := w.nodes[0].Serve(w.t.Context(), w.nodes[1].id, &q)
 		w.must(err)
 		w.heal(parseEntry(t, later))

@@ -84,7 +84,8 @@ func policyNews(was, next *roster.Roster) []health.Reason {
 	return nil
 }
 
-// fitPolicy proposes the policy that the members call for, if a master of 0.6.0 has changed the members without it.
+// fitPolicy proposes the policy that the members call for, if the stored roster has another one. A master of 0.6.0 may
+// have stored such a roster.
 func (r *Replica) fitPolicy() {
 	if !r.hard.State.PolicyLags() || !r.master.serving || !r.master.lead.Settled() || r.master.handover != nil {
 		return

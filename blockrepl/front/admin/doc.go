@@ -12,7 +12,7 @@
 //	owners.go           finds the volume that a request names, and its project
 //	view.go             builds the answers for a sender who is limited to projects; view_events.go has the events and jobs
 //	attempt.go          reports commands and refusals to the plug that keeps the audit trail
-//	removed_routes.go   tells a program of 0.6.0 to upgrade
+//	force.go            reads the field force of a server of 0.7.0
 //	openapi.go          describes the table of routes in OpenAPI
 //	handlers.go         runs a request's operation, and answers
 //	forward.go          passes a request on to the server that must answer it

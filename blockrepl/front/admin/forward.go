@@ -22,7 +22,7 @@ import (
 
 // send has another server answer a request, and returns that answer undecoded.
 func (d *API) send(ctx context.Context, method string, f operation.Forward, body []byte) (status int, text []byte, err error) {
-	status, text, err = d.server.Forward(ctx, f.To, method, f.URI, withForce(f.URI, body))
+	status, text, err = d.server.Forward(ctx, f.To, method, f.URI, body)
 	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && method != http.MethodGet {
 		e := client.CommandError{Text: "the outcome is unknown: " + err.Error() + "; the command may still take effect; the status shows whether it did", Code: client.CodeTimeout}
 		if name := operation.InputOf(ctx).Target.Name; name != "" {

@@ -99,14 +99,9 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q.Identity.At = cmp.Or(q.Identity.At, d.server.ID().String())
 	q.Identity.For = cmp.Or(q.Identity.For, claimOf(r))
 	r = r.WithContext(r.Context()) // a copy, because match and describe change it
-	renamePromotion(q, r)
 	renameForce(q, r)
 	route := d.match(r)
 	d.describe(q, route, r)
-	if err := refuseRemoved(q, r); err != nil {
-		operation.Refuse(w, err)
-		return
-	}
 	r = r.WithContext(q.attach(r.Context()))
 	out := &outcomeWriter{ResponseWriter: w}
 	defer func() {

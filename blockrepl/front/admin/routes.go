@@ -31,7 +31,6 @@ func (d *API) table() []operation.Route {
 	}
 	for i := range plugged {
 		rt := &plugged[i]
-		rt.Internal = rt.Internal || rt.Former
 		if rt.Changes && rt.Run != nil {
 			rt.Handler = rt.Strict()
 		}

@@ -27,7 +27,7 @@ func TestNoRouteDropsInput(t *testing.T) {
 			}
 		}
 		for _, rt := range admin.Routes(plugs.All()...) {
-			if !strings.Contains(rt.Pattern, " /v1/") || rt.Former {
+			if !strings.Contains(rt.Pattern, " /v1/") {
 				continue
 			}
 			path := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(rt.Path(), "vol0")
@@ -54,6 +54,21 @@ func TestNoRouteDropsInput(t *testing.T) {
 			status, body := send(t.Context(), apis, eve, direct, call{"GET", "/v1/status?" + query, ""})
 			if status != http.StatusOK || strings.Contains(body, `"cluster_volumes"`) != want {
 				t.Errorf("%s: got %d %s", query, status, body)
+			}
+		}
+	})
+}
+
+// Bug: the server redirected the DELETE of a snapshot ".." to its volume.
+func TestChangeIsNeverRedirected(t *testing.T) {
+	servertest.InBubble(t, 2, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		apis := []*admin.API{servertest.APIOf(c.Servers[0]).API, servertest.APIOf(c.Servers[1]).API}
+		for _, path := range []string{"/v1/volumes/vol0/snapshots/..", "/v1/volumes//vol0", "/v1/volumes/vol0/."} {
+			status, answer := send(t.Context(), apis, access.Identity{Kind: access.Certificate, Name: "eve", Role: access.Admin}, 0, call{http.MethodDelete, path, ""})
+			if status != http.StatusBadRequest {
+				t.Errorf("%s: got %d %s, want a bad request", path, status, answer)
 			}
 		}
 	})

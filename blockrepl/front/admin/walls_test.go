@@ -303,18 +303,13 @@ func (w *teams) foreignState() string {
 	return state
 }
 
-// clientRoutes returns the routes that a client can send.
-func clientRoutes() []operation.Route {
-	return slices.DeleteFunc(admin.Routes(plugs.All()...), func(rt operation.Route) bool { return rt.Former })
-}
-
 // TestWalls defends promise 16. It calls every row of the table of routes, so a new route cannot escape it.
 func TestWalls(t *testing.T) {
 	withTeams(t, func(t *testing.T, w *teams) {
 		w.populate()
 		before := w.foreignState()
 		requests := 0
-		for _, rt := range clientRoutes() {
+		for _, rt := range admin.Routes(plugs.All()...) {
 			done := map[call]bool{}
 			for _, s := range w.subjects {
 				twins := callsOf(&rt, s.twin())
@@ -423,7 +418,7 @@ func (w *teams) checkUnlimitedRoles(t *testing.T) {
 			return true
 		}}, plugs.All()...))
 	}
-	for _, rt := range clientRoutes() {
+	for _, rt := range admin.Routes(plugs.All()...) {
 		for _, s := range w.subjects {
 			c := callsOf(&rt, s)[0]
 			for _, role := range []access.Role{access.Admin, access.Viewer, ""} {

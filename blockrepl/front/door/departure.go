@@ -100,7 +100,6 @@ func (d *Door) Release(ctx context.Context, r Request) error {
 	if err == nil {
 		_, err = search[Answer]{members: layout.order(layout.Master, record.ServerID{}), final: denied,
 			try: func(ctx context.Context, id record.ServerID) (Answer, error) {
-				// AskRelease goes first, because a member of 0.6.0 declines it, but commits a mark for each AskDepart.
 				if _, err := d.query(ctx, id, &r, AskRelease); err != nil {
 					return Answer{}, err
 				}

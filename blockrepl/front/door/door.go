@@ -156,8 +156,7 @@ const (
 // Answer is the result of a Query.
 type Answer struct {
 	Info nbd.Info
-	// Tokens goes with Info for a Request with Process. It is nil if the member runs release 0.6.0, or the client may
-	// only read.
+	// Tokens goes with Info for a Request with Process. It is nil if the client may only read.
 	Tokens    *volume.Tokens `json:",omitempty"`
 	Contexts  []string       // metadata contexts
 	Addresses []client.Addr  // where the member accepts NBD clients

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -30,8 +29,8 @@ import (
 // payloads, errors have their text, and the rest is JSON. There is no checksum, because tunnels use TLS or
 // loopback.
 //
-// While the network limits a tunnel, the data of writes and reads is compressed, if the other end has set flagUnpacks
-// in any frame. The flags then have the codec. Release 0.6.0 neither sets that flag nor looks at it.
+// While the network limits a tunnel, the data of writes and reads is compressed. The flags then have the codec.
+// Every frame has flagUnpacks, because release 0.7.0 compresses only after it has seen that flag.
 const (
 	frameVersion = 1
 	headerBytes  = 56
@@ -163,14 +162,13 @@ type frame struct {
 
 // stream is one end of a tunnel. One goroutine receives, one runs runSender, and any may send.
 type stream struct {
-	conn    net.Conn
-	ctx     context.Context // the tunnel's lifetime
-	cancel  context.CancelCauseFunc
-	in      *bufio.Reader
-	head    [headerBytes]byte // the receiving goroutine's buffer for a header
-	wake    chan struct{}
-	gauge   *peer.Gauge
-	unpacks atomic.Bool // the other end takes compressed data
+	conn   net.Conn
+	ctx    context.Context // the tunnel's lifetime
+	cancel context.CancelCauseFunc
+	in     *bufio.Reader
+	head   [headerBytes]byte // the receiving goroutine's buffer for a header
+	wake   chan struct{}
+	gauge  *peer.Gauge
 
 	check func([]frame) error // called before each batch is written; an error ends the stream; may be nil
 	sent  func(*frame)        // called after each frame is written; may be nil
@@ -236,9 +234,6 @@ func (s *stream) receive() (header, error) {
 			return header{}, err
 		}
 		h, err := parseHeader(s.head[:])
-		if h.flags&flagUnpacks != 0 && !s.unpacks.Load() {
-			s.unpacks.Store(true)
-		}
 		if err != nil || h.op != opPing {
 			return h, err
 		}
@@ -339,7 +334,7 @@ func (s *stream) flushLocked() {
 // write adds a frame to s.out, whose Flush returns any error.
 func (s *stream) write(f *frame) {
 	codec, stored := record.CodecNone, f.payload
-	if f.isData && s.unpacks.Load() {
+	if f.isData {
 		codec, stored = record.PackUpTo(f.payload, record.CodecFor(s.gauge.Wait(), len(f.payload)))
 	}
 	h := f.header

@@ -176,7 +176,7 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupSnapshotRequest) (c
 	if err := s.checkNoneHeld(ctx, q, ids, masters); err != nil {
 		return report, err
 	}
-	removal := client.SnapshotRequest{Name: q.Name, Remove: true, AsPlatform: q.AsPlatform, UnlessHeld: !q.AsPlatform || !snapshot.AlwaysHeld(q.Name), DryRun: q.DryRun}
+	removal := client.SnapshotRequest{Name: q.Name, Remove: true, AsPlatform: q.AsPlatform, DryRun: q.DryRun}
 	var failures []string
 	outcome := replica.ErrRefused
 	for _, name := range q.Volumes {
@@ -206,12 +206,12 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupSnapshotRequest) (c
 func (s *Service) checkNoneHeld(ctx context.Context, q *client.GroupSnapshotRequest, ids map[string]record.VolumeID, masters map[string]record.ServerID) error {
 	var held, steps []string
 	for _, name := range q.Volumes {
-		plan, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], client.SnapshotRequest{Name: q.Name, Remove: true, AsPlatform: q.AsPlatform, DryRun: true})
+		_, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], client.SnapshotRequest{Name: q.Name, Remove: true, AsPlatform: q.AsPlatform, DryRun: true})
 		refused := client.CauseOf(err) == client.CauseHeld
 		if e, ok := errors.AsType[*client.CommandError](err); err != nil && !refused && (!ok || e.Code != client.CodeNotFound) {
 			return fmt.Errorf("volume %s: %w", name, err)
 		}
-		if refused || Protects(&plan.Snapshot, q.AsPlatform) { // a master of 0.6.0 does not refuse by itself
+		if refused {
 			held = append(held, name)
 			steps = append(steps, finding.Run("snapshot release", name+"@"+q.Name).Text)
 		}

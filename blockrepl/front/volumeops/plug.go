@@ -24,7 +24,7 @@ type service struct {
 func Plug(h *operation.Host) operation.Plug {
 	s := &service{host: h}
 	return operation.Plug{Start: s.start, Routes: func() []operation.Route {
-		return slices.Concat(s.resources(), s.routes(), s.formerRoutes(), s.importRoutes())
+		return slices.Concat(s.resources(), s.routes(), s.importRoutes())
 	}}
 }
 

@@ -8,25 +8,6 @@ import (
 
 const snapshotsPattern = "GET /v1/volumes/{name}/bookmarks"
 
-// formerRoutes returns the routes to which a server of 0.6.0 forwards the changes that a repair may need.
-func (s *service) formerRoutes() []operation.Route {
-	return []operation.Route{{
-		Name: "volume remove", Former: true, Changes: true,
-		Pattern: "POST /v1/volumes/{name}/remove", Action: access.Remove, PathNames: operation.LivingOrRemoved, Lookup: operation.NoLookup,
-		Summary: "Remove a volume.",
-		Handler: operation.AboutVolume(s.remove, s.removesHere),
-		Needs: operation.InBody(func(q *client.RemoveRequest, n *operation.Needs) {
-			n.Right(access.ManageCopies, q.Copy)
-			n.Right(access.Override, q.Disconnect, q.NoMajority)
-		}),
-	}, {
-		Name: "volume set", Former: true, Changes: true,
-		Pattern: "POST /v1/volumes/{name}/set", Action: access.Set, Forwardable: true, Repeatable: true,
-		Summary: "Change a volume's options.",
-		Handler: operation.OnVolume(s.set),
-	}}
-}
-
 // routes returns the routes that a volume's user needs, besides the resources.
 func (s *service) routes() []operation.Route {
 	cloned := operation.InBody(func(q *client.CloneRequest, n *operation.Needs) {

@@ -68,12 +68,11 @@ type Gateway struct {
 	failedAt time.Duration
 	failure  string
 
-	clients     clients
-	floats      bool // the share has an address, and not a port
-	searching   bool // CallFindStranger has no result yet
-	keepsLeases bool
-	expired     []Expiry // until a master has heard of them
-	wakeAt      time.Duration
+	clients   clients
+	floats    bool     // the share has an address, and not a port
+	searching bool     // CallFindStranger has no result yet
+	expired   []Expiry // until a master has heard of them
+	wakeAt    time.Duration
 }
 
 // tenure is the part of a Gateway that ends with a release.
@@ -414,7 +413,6 @@ func (g *Gateway) Report(now time.Duration, number uint64) (Report, bool) {
 		r.Connected = c.connected
 	}
 	r.Handover = g.handover
-	r.KeepsLeases = g.keepsLeases
 	r.Expired = slices.Clone(g.expired)
 	if g.watch.lasts() {
 		r.Stranger = g.watch.stranger

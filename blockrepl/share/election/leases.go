@@ -21,7 +21,6 @@ type Expiry struct {
 // Define tells the gateway the share's definition, at the start and with each Change.
 func (g *Gateway) Define(d *Definition) {
 	g.floats = d.Address.IsValid()
-	g.keepsLeases = d.Kind == client.ShareNFS
 }
 
 // SeeExpiries takes what the export has said, at CallCheck and before CallRelease.

@@ -3,16 +3,7 @@ package election
 import (
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
-
-func TestReportOnAnNFSShareSatisfiesAMasterOfRelease060(t *testing.T) {
-	var g Gateway
-	g.Define(&Definition{Share: client.Share{ShareSpec: client.ShareSpec{Kind: client.ShareNFS}}})
-	if r, _ := g.Report(0, 1); !r.KeepsLeases {
-		t.Errorf("got %+v", r)
-	}
-}
 
 func TestExpiryReachesTheMasterOnceDespiteLostMessages(t *testing.T) {
 	var g Gateway

@@ -138,9 +138,7 @@ type Report struct {
 	Reach  Reach      `json:"reach,omitempty"`
 	Misses int        `json:"misses,omitempty"` // the probes in a row that have missed the clients, or else the gateways
 
-	// KeepsLeases is set for every NFS share. Without it, a master of 0.6.0 keeps the gateway off a share that is sealed.
-	KeepsLeases bool     `json:"keeps_leases,omitempty"`
-	Expired     []Expiry `json:"expired,omitempty"`
+	Expired []Expiry `json:"expired,omitempty"`
 
 	// Connections lists the recent connections of a holder, and the first Connected of them are open. Digest is the hash
 	// of the list that the gateway knows, whether it holds the volume or not.

@@ -26,7 +26,8 @@ type Stranded struct {
 	Shares  []StrandedShare `json:"shares,omitempty"` // the oldest first
 }
 
-// StrandedShare is a share for which clients may still wait. Only servers of 0.6.0 use the fields after Target.
+// StrandedShare is a share for which clients may still wait. The fields after Target have no effect. They stay
+// because stored entries have them, and all servers must encode an entry alike.
 type StrandedShare struct {
 	Serial    string       `json:"serial"`
 	Target    string       `json:"target,omitempty"`
@@ -88,7 +89,7 @@ func AddStranded(t *directory.Metadata, id record.VolumeID, share *client.Share)
 		i := max(0, slices.IndexFunc(list, func(s StrandedShare) bool { return s.Target == "" || sharespec.IsGeneratedTarget(s.Target) }))
 		list = slices.Delete(list, i, i+1)
 	}
-	list = append(list, StrandedShare{Serial: share.Serial, Target: share.Target, Replaced: true})
+	list = append(list, StrandedShare{Serial: share.Serial, Target: share.Target})
 	version := max(was.Version, ballotFloor(t, &Share{Volume: id})) + 1
 	return []directory.Entry{directory.EntryOf(Stranded{Volume: id, Version: version, Shares: list})}
 }

@@ -9,7 +9,7 @@ import (
 
 // Wherever a share is stored, or sent to a gateway, suffixes seal its kind. One says that the share is stopped. The other
 // says that it has settings which release 0.5.0 dropped when it stored a share, so that a copy without them is not served.
-// Release 0.6.0 stores and expects both.
+// Stored shares have both, and the previous release expects them.
 const (
 	newFieldsSuffix = "@0.6"
 	stoppedSuffix   = "@stopped"

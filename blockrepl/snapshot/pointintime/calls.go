@@ -35,7 +35,7 @@ type Range struct {
 	Seq uint64 `json:"seq,string"`
 	Off int64  `json:"off,string"`
 	Len int64  `json:"len,string"`
-	// Packed allows ServeRead to compress its answer. Release 0.6.0 neither sets nor reads it.
+	// Packed allows ServeRead to compress its answer.
 	Packed relay.Flag `json:"packed,omitzero"`
 }
 

@@ -52,10 +52,8 @@ func (k *Manager) admissions() admissions {
 
 // closeAdmissions forgets the copies that s shows complete, and reports whether any are left. asked are the admissions
 // from before the poll, because a report says nothing about a copy that was resynced afterwards.
-//
-// It also forgets a copy that can get no snapshots before its upgrade, because that upgrade waits for a healthy volume.
 func (k *Manager) closeAdmissions(s *pollResult, asked admissions) (open bool) {
-	maps.DeleteFunc(asked, func(id record.ServerID, _ uint64) bool { return !s.isComplete(id) && !k.v.CarriesNoSnapshots(id) })
+	maps.DeleteFunc(asked, func(id record.ServerID, _ uint64) bool { return !s.isComplete(id) })
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	maps.DeleteFunc(k.admitted, func(id record.ServerID, number uint64) bool { return asked[id] == number })

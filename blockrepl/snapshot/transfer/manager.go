@@ -103,8 +103,6 @@ type Volume interface {
 	Checkpoint() error
 	// Others returns all other servers of the cluster.
 	Others() []record.ServerID
-	// CarriesNoSnapshots reports whether the link to a server lacks TLS, and that server's release needs TLS for snapshots.
-	CarriesNoSnapshots(record.ServerID) bool
 	// FailedOn returns those of servers that answer within wait that their copy of the volume has failed, has diverged,
 	// or waits for its disk. absent are those that do not answer, although they still belong to the cluster.
 	FailedOn(ctx context.Context, servers []record.ServerID, wait time.Duration) (failed, absent []record.ServerID)

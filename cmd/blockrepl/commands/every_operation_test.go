@@ -68,7 +68,7 @@ func TestEveryOperationHasARow(t *testing.T) {
 		succeeds[row.pattern] = succeeds[row.pattern] || row.refusal == ""
 	}
 	for _, rt := range declaredRoutes() {
-		if rt.Changes && !rt.Former && !succeeds[rt.Pattern] {
+		if rt.Changes && !succeeds[rt.Pattern] {
 			t.Errorf("%s (%s) has no row that succeeds: add one to operationGroups", rt.Name, rt.Pattern)
 		}
 	}

@@ -38,8 +38,6 @@ func (e *exports) checkFixed(ctx context.Context, c *nbd.Client, v visit) error 
 	fixed := a.Info.Name
 	if number := client.NumberOf(a.Info.Description); number != "" {
 		fixed = client.ExportName{Volume: want.Volume, At: number}.String()
-	} else if mayBeReused { // a member of 0.6.0 reports no number
-		return err
 	}
 	return cmp.Or(err, refuseMovingName(nbd.ErrNotPermitted, fixed))
 }

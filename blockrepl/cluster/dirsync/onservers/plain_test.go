@@ -1,17 +1,13 @@
 package dirsync_test
 
 import (
-	"bytes"
 	"context"
-	"encoding/binary"
-	"hash/crc32"
 	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -91,62 +87,17 @@ func TestLinksWithoutTLSCarrySnapshots(t *testing.T) {
 	})
 }
 
-// oldNet makes the servers agree on the protocol of the previous release.
-type oldNet struct{ peer.Net }
-
-type oldListener struct{ net.Listener }
-
-type oldConn struct{ net.Conn }
-
-func (n oldNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	c, err := n.Net.Dial(ctx, addr)
-	return oldConn{c}, err
-}
-
-func (n oldNet) Listen(ctx context.Context, addr string) (net.Listener, error) {
-	l, err := n.Net.Listen(ctx, addr)
-	return oldListener{l}, err
-}
-
-func (l oldListener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	return oldConn{c}, err
-}
-
-// Write lowers the highest version in a wire.Hello.
-func (c oldConn) Write(p []byte) (int, error) {
-	const versionMaxAt = 14 // after the magic, the length and the lowest version
-	if bytes.HasPrefix(p, []byte("blockrep")) {
-		p = bytes.Clone(p[:len(p)-crc32.Size])
-		binary.LittleEndian.PutUint16(p[versionMaxAt:], wire.OldestVersion)
-		p = binary.LittleEndian.AppendUint32(p, crc32.Checksum(p, crc32.MakeTable(crc32.Castagnoli)))
-	}
-	return c.Conn.Write(p)
-}
-
-// Bug: the volume stayed degraded until the slave was upgraded, and that upgrade waited for a healthy volume.
-func TestMasterAwaitsTheSnapshotsOfASlaveOnlyIfItsLinkCarriesThem(t *testing.T) {
-	for name, row := range map[string]struct {
-		link func(peer.Net) peer.Net
-		want client.VolumeState
-	}{
-		"previous release without TLS": {func(n peer.Net) peer.Net { return oldNet{farNet{n}} }, client.StateHealthy},
-		"previous release":             {func(n peer.Net) peer.Net { return oldNet{n} }, client.StateDegraded},
-		"without TLS":                  {func(n peer.Net) peer.Net { return farNet{n} }, client.StateDegraded},
-	} {
-		t.Run(name, func(t *testing.T) {
-			change := func(o *server.Options) { o.Net, o.Insecure = row.link(o.Net), true }
-			servertest.InBubble(t, 2, change, func(t *testing.T, c *servertest.Cluster) {
-				c.Start(0, 1)
-				c.AwaitHealthy(0, 1)
-				c.Snapshot(0, "old")
-				c.Hide(1, "inventory")
-				c.Must(nil, c.Forget(0, "b", true))
-				time.Sleep(10 * time.Minute) // virtual time, in which b gets in sync again
-				if st := c.Status(0); len(st.InSync) != 2 || st.State != row.want {
-					t.Errorf("the master is %s with %v in sync, want %s with both: %s", st.State, st.InSync, row.want, st.Reason)
-				}
-			})
-		})
-	}
+func TestMasterAwaitsTheSnapshotsOfASlaveWithoutTLS(t *testing.T) {
+	plain := func(o *server.Options) { o.Net, o.Insecure = farNet{o.Net}, true }
+	servertest.InBubble(t, 2, plain, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.Snapshot(0, "old")
+		c.Hide(1, "inventory")
+		c.Must(nil, c.Forget(0, "b", true))
+		time.Sleep(10 * time.Minute) // virtual time, in which b gets in sync again
+		if st := c.Status(0); len(st.InSync) != 2 || st.State != client.StateDegraded {
+			t.Errorf("the master is %s with %v in sync, want degraded with both: %s", st.State, st.InSync, st.Reason)
+		}
+	})
 }

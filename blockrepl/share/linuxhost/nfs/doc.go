@@ -26,8 +26,6 @@
 //	pipefs   the pipe through which nfsd asks about its clients
 //	volume   the volume's file system
 //	device   a symbolic link to the device
-//	parent   only from 0.6.0 (leftover.go): a symbolic link whose text is the index of the host's interface
-//	was-*    only from 0.6.0: symbolic links whose text is PATH=VALUE, for each changed setting of the device
 //
 // If these mounts end with a container, the kernel stops nfsd and removes the namespace.
 package nfs

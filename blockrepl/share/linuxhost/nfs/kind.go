@@ -40,10 +40,6 @@ func (d shareDir) namespace() string { return filepath.Join(string(d), "netns") 
 func (d shareDir) pipes() string     { return filepath.Join(string(d), "pipefs") }
 func (d shareDir) volume() string    { return filepath.Join(string(d), "volume") }
 func (d shareDir) device() string    { return filepath.Join(string(d), "device") }
-func (d shareDir) parent() string    { return filepath.Join(string(d), "parent") }
-
-// was returns the path of the note about a changed setting of the device.
-func (d shareDir) was(setting string) string { return filepath.Join(string(d), "was-"+setting) }
 
 // nfsd returns the path of one of nfsd's control files, or of their directory.
 func (d shareDir) nfsd(names ...string) string {
@@ -137,8 +133,9 @@ func (k *kind) Start(ctx context.Context, request export.Request) (export.Export
 var _ export.ConnectionCloser = (*kind)(nil)
 
 // CloseConnections implements export.ConnectionCloser.
-func (k *kind) CloseConnections(serial, dir string) error {
-	return cutOff(shareDir(dir), k.find(serial))
+func (k *kind) CloseConnections(serial, _ string) error {
+	cutOff(k.find(serial))
+	return nil
 }
 
 // Withdraw implements export.Kind.

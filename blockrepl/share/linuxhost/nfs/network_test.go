@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/sim/guesttest"
 	"golang.org/x/sys/unix"
 )
 
@@ -56,18 +55,5 @@ func TestKernelShareNeedsItsPortOnlyAtItsOwnAddress(t *testing.T) {
 		defer hostsOwn.Close()
 		s.serve()
 		r.must(s.kind.Check(s.request.Share))
-	})
-}
-
-// The script makes what a gateway of 0.6.0 leaves if its namespace ends with it. Later releases must recognize that.
-func TestKernelRemovesTheFiltersOfAnEarlierProcess(t *testing.T) {
-	guesttest.Isolate(t, func() {
-		guesttest.Shell(t, `mount -t tmpfs run /run; ip link add lan index 40 type veth peer name switch; ln -s 40 /run/parent
-			/sbin/tc qdisc add dev lan clsact
-			/sbin/tc filter add dev lan ingress protocol all priority 109 handle 198 bpf bytecode '1,6 0 0 0' classid b10c:2`)
-		must(t, removeUplink("/run"))
-		if left := guesttest.Shell(t, "ls /run | grep parent || true; /sbin/tc qdisc | grep clsact || true"); left != "" {
-			t.Errorf("left are %s", left)
-		}
 	})
 }

@@ -16,10 +16,7 @@ import (
 // withdraw removes whatever is mounted in dir. s is nil if an earlier process made it. Each step tolerates that its object
 // was never made, or is gone already.
 func withdraw(log *slog.Logger, dir shareDir, s *server) error {
-	// No client may hear the grants, refusals and errors that follow.
-	if err := cutOff(dir, s); err != nil {
-		return err
-	}
+	cutOff(s) // No client may hear the grants, refusals and errors that follow.
 	if s != nil {
 		// List the clients before stop, because stop answers a removal that the export has held back (expiry.go). nfsd then
 		// frees that client's locks before it unlists the client, so the ledger would forget a client that must reclaim.
@@ -42,20 +39,15 @@ func withdraw(log *slog.Logger, dir shareDir, s *server) error {
 	if s != nil {
 		s.closeFiles()
 	}
-	if err := restoreDevice(dir); err != nil {
-		return err
-	}
 	return removeMounts(log, dir)
 }
 
 // cutOff ends the connections of a share with an address. Package linuxhost ends those of a share with a port. The relay
 // of an earlier process has ended with that process.
-func cutOff(dir shareDir, s *server) error {
-	if s == nil {
-		return removeUplink(dir)
+func cutOff(s *server) {
+	if s != nil {
+		s.relay.Load().close()
 	}
-	s.relay.Load().close()
-	return nil
 }
 
 // forgetClients spares the next gateway the wait for idle clients that have nothing to reclaim.
