@@ -3,8 +3,6 @@ package election
 import (
 	"net/netip"
 	"slices"
-
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // Comes from: gateway.go and master.go. Does: carries the news of expired NFS clients to the master. Goes to: the events.

@@ -2,7 +2,6 @@ package election
 
 import (
 	"testing"
-
 )
 
 func TestExpiryReachesTheMasterOnceDespiteLostMessages(t *testing.T) {
