@@ -9,9 +9,10 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.dat
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 S3SERVER    := github.com/versity/versitygw/cmd/versitygw@v1.12.0
-# Debian's packages for `make test`, and for all other tests.
+# Debian's packages for `make test`, for `make test-all`, and for all other tests.
 CLIENTS     := nbdkit qemu-utils libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs gnutls-bin mount systemd
-PACKAGES    := $(CLIENTS) qemu-system-x86 perl kmod iproute2 iptables xz-utils chromium
+TOOLS       := $(CLIENTS) perl kmod iproute2 iptables xz-utils
+PACKAGES    := $(TOOLS) qemu-system-x86 chromium
 FUZZTIME    ?= 20s
 SIMTIME     ?= 2m
 SEARCHTIME  ?= 1h
@@ -82,26 +83,31 @@ run: build
 
 ## test: the quick tests: the packages of the data path with few random rounds, and a failover with real processes.
 ## Tests that lack root or a client are skipped and listed at the end; with CI=true they fail
-test: $(if $(CI),s3)
+test:
 	@.ci/deps install $(CLIENTS)
 	@.ci/test quick -short -p 3 -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
-	echo 'These were the quick tests. All rounds, commands, simulators, kernels and plugins: make test-all'; \
+	echo 'These were the quick tests. All packages: make test-all. All rounds, kernels and plugins: make gate'; \
 	.ci/deps list $(CLIENTS) && exit $$status
 
-## test-all: all tests with all their rounds, also those with real kernels, browsers and plugins
-test-all: deps released $(if $(CI),s3 uml)
-	@BLOCKREPL_KERNEL=$(KERNEL) .ci/test all -p $(TESTPACKAGES) -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
-	.ci/deps list $(PACKAGES) && exit $$status
+## test-all: the tests of all packages with few random rounds. The gate has all rounds, the end-to-end tests and the kernels
+test-all:
+	@.ci/deps install $(TOOLS)
+	@.ci/test all -short -p $(TESTPACKAGES) -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
+	.ci/deps list $(TOOLS) && exit $$status
 
-## ci: the checks that a change must pass. The simulators play fixed seeds, so a failure points at the change
+## ci: the checks that every change must pass. They share one compilation; what needs another belongs to the gate
 ci: export CI := true
-ci: deps fmt vet lint api cross build alerts s3 uml
+ci: export GOGC := 400
+ci:
+	@.ci/deps install $(TOOLS)
+	$(MAKE) fmt build vet lint
 	.ci/try
-	$(MAKE) test TESTFLAGS='-run=^TestDevStartsACluster' # test-all has all its other tests
-	$(MAKE) test-all ROUNDS=few # the gate plays the others
+	$(MAKE) test
+	$(MAKE) test-all
 
-## gate: fixed work that must pass before a release, and after a change to elections, durability or the wire (root, Debian 12
-## on amd64, gcc, micromamba). It repeats only the steps whose inputs have changed. PARTS='plans upgrade' runs only some
+## gate: all fixed work that `make ci` leaves out. It must pass before a release, and after a change to elections, durability
+## or the wire (root, Debian 12 on amd64, gcc, micromamba).
+## It repeats only the steps whose inputs have changed. PARTS='plans upgrade' runs only some
 .PHONY: gate search campaign-runner campaign-deps campaign-kube
 gate: campaign-deps
 	bin/campaign/run gate $(PARTS)
@@ -116,7 +122,7 @@ campaign:
 	$(MAKE) gate PARTS=
 	$(MAKE) search PARTS= SEARCHTIME=0
 
-# The tests of upgrades build earlier releases. With an empty build cache that takes all processors for minutes, and a
+# The tests of upgrades build the previous release. With an empty build cache that takes all processors for minutes, and a
 # simulator that runs meanwhile would count as stuck.
 .PHONY: released
 released: deps
@@ -160,7 +166,7 @@ e2e: deps
 units:
 	BLOCKREPL_SYSTEMD=1 go test -v -count=1 ./cmd/blockrepl/commands -run TestUnits
 
-## kernel: ext4 and xfs on the kernel's own NBD client, as in each run of ci, and what docs/platforms/recipes.md has: LUKS, LVM,
+## kernel: ext4 and xfs on the kernel's own NBD client, as in the gate, and what docs/platforms/recipes.md has: LUKS, LVM,
 ## OCFS2, GFS2 and Ansible (root, Debian on amd64)
 kernel vm: PACKAGES += ansible-core cryptsetup-bin
 kernel vm: deps
@@ -169,7 +175,7 @@ kernel vm: deps
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestKernelDeviceAtADoor
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -C deploy/csi -count=1 -timeout $(TESTTIME) .
 
-## shares: NFS, iSCSI and NVMe/TCP on real kernels, also the tests that take too long for ci (root, Debian on amd64)
+## shares: NFS, iSCSI and NVMe/TCP on real kernels, also the tests that take too long for the gate (root, Debian on amd64)
 .PHONY: shares
 shares: deps uml
 	.ci/kernel bin/kernel qemu suites

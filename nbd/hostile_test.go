@@ -80,7 +80,7 @@ func TestTruncatedWriteIsNotExecuted(t *testing.T) {
 // A refused write of 4 GiB is skipped to its last byte without memory.
 func TestPayloadOfARefusedWriteOf4GiBIsSkipped(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long; `make test-all` runs it")
+		t.Skip("takes long; `make gate` runs it")
 	}
 	s := serveDisk(t, memDisk())
 	c := attach(t, pipe(t, s, true), true)

@@ -218,6 +218,12 @@ func TestStepsCoverTheRepository(t *testing.T) {
 			t.Errorf("no step of the search runs the tests of %s", pkg)
 		}
 	}
+	gate := gateSteps(packages)
+	for _, pkg := range packages {
+		if !slices.ContainsFunc(gate, func(s step) bool { return s.pkg == pkg && s.tests == "" && s.build != racingInRealTime }) {
+			t.Errorf("no step of the gate runs the tests of %s", pkg)
+		}
+	}
 	for _, mode := range []string{"gate", "search"} {
 		steps, err := stepsOf(mode)
 		if err != nil {

@@ -39,7 +39,8 @@ var (
 // goroutines, which the detector shuffles.
 const raceSkips = "-test.skip=^TestTidy|^TestDistanceDoesNotShrinkACopy$|^TestManyCopiersLeaveAWriterHalf$"
 
-// gateSteps lists the fixed work. The longest steps come first, so that the processors finish together.
+// gateSteps lists the fixed work, which includes every test that `make ci` shortens or leaves out. The longest steps come
+// first, so that the processors finish together.
 //
 // The fleet plays the seeds in which each command meets each fault, the seeds of the profile writers, by which the
 // mutants are found, and the first seeds of each other profile. Further seeds are the search's.
@@ -57,14 +58,28 @@ func gateSteps(packages []string) []step {
 	for i := range steps {
 		steps[i].load, steps[i].limit = simulating, time.Hour
 	}
+	for _, target := range []string{"cross", "api", "alerts"} {
+		steps = append(steps, step{name: target, command: []string{"make", target}})
+	}
 	steps = append(steps,
 		endToEnd("processes", "", "-test.parallel=3 -test.skip=^Test(Kernel|Recipe|Share[A-Z]|SitesAreUpgraded|ThiefAtARealStore)"),
-		endToEnd("kernel", "", "", stableKernel).only("TestKernelClient", "TestKernelDeviceAtADoor"),
+		endToEnd("kernel/newest", "", "").only("TestKernel"),
+		endToEnd("kernel/stable", "", "", stableKernel).only("TestKernelClient", "TestKernelDeviceAtADoor"),
 		endToEnd("upgrade/sites", "", "", longTests).only("TestSitesAreUpgradedOneAfterTheOther"),
 		endToEnd("upgrade/disks", "", "", longTests).only("TestSitesAreUpgradedWithDisksAndProjects"))
 	for _, pkg := range packages {
 		if pkg != model && pkg != bubble && !withKernels.MatchString(pkg) {
 			steps = append(steps, testsOf("packages", pkg))
+		}
+	}
+	for _, pkg := range packages {
+		switch {
+		case pkg == driver:
+			s := testsOf("csi", pkg)
+			s.name, s.args = "csi", "-test.parallel=3"
+			steps = append(steps, s)
+		case pkg != e2e && withKernels.MatchString(pkg):
+			steps = append(steps, testsOf("kernel", pkg))
 		}
 	}
 	steps = append(steps,
@@ -88,7 +103,7 @@ func gateSteps(packages []string) []step {
 			steps = append(steps, s)
 		}
 	}
-	// The search runs these beside steps that compute. Here they meet only each other, as in `make test-all`.
+	// The search runs these beside steps that compute. Here they meet only each other.
 	for i := range steps {
 		if steps[i].load == alone {
 			steps[i].load = waiting

@@ -35,7 +35,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # `make api` and the tests of upgrades build the released commits
+          fetch-depth: 0 # `make api` and the tests of upgrades build the released commit
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && apt-get update -qq
       - id: cache

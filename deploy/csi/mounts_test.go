@@ -13,7 +13,7 @@ import (
 // TestMountsOfANode plays what other programs on a node do to the driver's mounts.
 func TestMountsOfANode(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long; `make test-all` runs it")
+		t.Skip("takes long; `make gate` runs it")
 	}
 	if ranIsolated(t) {
 		return

@@ -12,7 +12,7 @@ import (
 // TestSanity runs the whole of csi-sanity with file systems, and its node tests again with raw block volumes.
 func TestSanity(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes long; `make test-all` runs it")
+		t.Skip("takes long; `make gate` runs it")
 	}
 	if ranIsolated(t) {
 		return

@@ -96,7 +96,7 @@ func Isolate(t *testing.T, body func()) {
 	}
 }
 
-// Campaign skips a test that takes too long for `make ci`, unless BLOCKREPL_CAMPAIGN is set, as `make shares` does.
+// Campaign skips a test that takes too long for `make gate`, unless BLOCKREPL_CAMPAIGN is set, as `make shares` does.
 func Campaign(t *testing.T) {
 	t.Helper()
 	if os.Getenv("BLOCKREPL_CAMPAIGN") == "" {

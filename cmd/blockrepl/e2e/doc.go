@@ -34,7 +34,7 @@
 // Tests that mostly wait call t.Parallel. A test must not do so if it measures pauses, compiles, moves
 // much data, or creates a network: all networks of a process share one subnet.
 //
-// .ci/test runs the tests named TestKernel... in a process of their own, beside those of other packages.
+// The gate runs the tests named TestKernel... in a step of their own.
 //
 // A test belongs here only if a kernel, a disk, a signal, a socket, the command line or a foreign client
 // matters. Everything else is proved in virtual time, in blockrepl/sim/bubble or blockrepl.

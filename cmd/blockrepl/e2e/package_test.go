@@ -156,7 +156,7 @@ func repack(t *testing.T, deb, version string) string {
 // own, runs three servers from there, upgrades, removes and purges it.
 func TestPackageOperationsKeepData(t *testing.T) {
 	if testing.Short() {
-		t.Skip("builds nfpm, which takes minutes the first time; `make test-all` runs it")
+		t.Skip("builds nfpm, which takes minutes the first time; `make gate` runs it")
 	}
 	r := newPackageRoot(t)
 	first := buildPackage(t, t.TempDir(), "1.0.0")

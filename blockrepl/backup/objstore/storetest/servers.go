@@ -69,7 +69,7 @@ func gateway(t *testing.T) string {
 	program, err := exec.LookPath("versitygw")
 	switch {
 	case err == nil:
-	case os.Getenv("CI") != "":
+	case os.Getenv("CI") != "" && !testing.Short(): // it takes minutes to build, so only the gate requires it
 		t.Fatal("versitygw is missing; `make s3` builds it")
 	default:
 		t.Skip("needs versitygw in the PATH; `make s3` builds it")
