@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"sync"
 	"testing"
@@ -130,16 +129,21 @@ type congested struct{ net.Conn }
 
 func (congested) Backlog() (unsent, rate int64) { return 1, 1 }
 
-func TestTunnelSendsPlainDataToAnEndThatCannotUnpack(t *testing.T) {
+// Release 0.7.0 compresses only after it has seen flagUnpacks.
+func TestFirstFrameIsCompressedAndInvitesCompression(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		s := newStream(t.Context(), congested{near}, func() {})
 		s.gauge.Sample()
 		s.push(frame{header: header{op: opReply}, payload: table, isData: true})
 		go s.flushNow()
-		got := make([]byte, headerBytes+len(table))
-		if _, err := io.ReadFull(far, got); err != nil || !bytes.Equal(got[headerBytes:], table) {
-			t.Errorf("the payload is not plain: %v", err)
+		peer, got := newStream(t.Context(), far, func() {}), make([]byte, len(table))
+		h, err := peer.receive()
+		if err != nil || h.flags&flagUnpacks == 0 || h.size >= len(table) {
+			t.Fatalf("got the header %+v, %v", h, err)
+		}
+		if err := peer.readPayload(&h, got); err != nil || !bytes.Equal(got, table) {
+			t.Errorf("the payload differs: %v", err)
 		}
 	})
 }
