@@ -44,7 +44,7 @@ type VolumeState string
 // The volume states, from best to worst.
 const (
 	StateHealthy    VolumeState = "healthy"     // every member is in sync, and every copy has the named snapshots
-	StateDegraded   VolumeState = "degraded"    // serving, but a member is missing, or this image has lost, differing or rotting blocks
+	StateDegraded   VolumeState = "degraded"    // serving, but a member is missing or could not take over, or this image has lost, differing or rotting blocks
 	StateCatchingUp VolumeState = "catching-up" // this server lacks records
 	StateResyncing  VolumeState = "resyncing"   // this server's image is being copied
 	StateSuspended  VolumeState = "suspended"   // writes are blocked; see Reason and Next

@@ -142,7 +142,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           volumes: *volumes
-          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: a member or a snapshot has been missing for 15 minutes, or verify found an image that differs"
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: a member or a snapshot has been missing or unusable for 15 minutes, or verify found an image that differs"
       - alert: BlockreplBookmarksAtRisk
         expr: blockrepl_bookmarks_at_risk == 1
         for: 5m

@@ -24,7 +24,7 @@ var (
 const pairsParts = 8
 
 // elsewhere is advice for states that no two of these troubles lead to. The scripts and the simulators have them.
-var elsewhere = []health.Do{health.DoResolve, health.DoStartAll, health.DoConfigure, health.DoWait, health.DoStop, health.DoGiveUp}
+var elsewhere = []health.Do{health.DoResolve, health.DoStartAll, health.DoConfigure, health.DoWait, health.DoAwaitResync, health.DoStop, health.DoGiveUp}
 
 // An operator follows status advice literally, in every state that one or two faults lead to. Each
 // alternative is tried once.

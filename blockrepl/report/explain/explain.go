@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -46,9 +47,17 @@ func (s Speaker) Findings(v *replica.Status) (list finding.List) {
 		if f.Kind != finding.KindOfState(state) {
 			f.Server = r.Servers[0].String()
 		}
+		f.Local = hiddenFromMaster(v, r)
 		list = append(list, f)
 	}
 	return list.Advised(state, s.Next(v.Next))
+}
+
+// hiddenFromMaster reports whether r is about a hung or full disk of an asynchronous copy. No write waits for that disk,
+// so the master's status does not mention it.
+func hiddenFromMaster(v *replica.Status, r *health.Reason) bool {
+	self, _ := v.Config.Member(v.Self)
+	return self.Role == roster.Async && (r.Why == health.WhyDiskHangs || r.Why == health.WhyNoSpace)
 }
 
 // kindsAboutServer has the reasons that get a kind of their own if they are about one server.

@@ -33,10 +33,10 @@ With --server ID it prints what that server sees of its volumes.
 ` + filterHelp + `
 The exit status covers the selected volumes.
 
-Volume states: healthy; degraded (clients are served, but a member is missing, or verify
-found damage in an image); catching-up (the server lacks records); resyncing (its image is
-being copied); suspended (writes wait); diverged; split-brain; failed; unreachable (no
-server that answers has it).
+Volume states: healthy; degraded (clients are served, but a member is missing or could
+not take over, or verify found damage in an image); catching-up (the server lacks records);
+resyncing (its image is being copied); suspended (writes wait); diverged; split-brain;
+failed; unreachable (no server that answers has it).
 
 --watch redraws until Ctrl-C, with requests and bytes a second and what has changed.
 --json prints the answer to GET /v1/status?cluster, with --watch as one object a line:

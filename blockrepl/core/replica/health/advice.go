@@ -61,6 +61,7 @@ var (
 // bring them all back.
 var (
 	DoWait         = manual("wait", "wait for a minute")
+	DoAwaitResync  = manual("await-resync", "wait for the resync; if it does not end, give {server} a faster link or disk, or slow the clients down with the option bandwidth")
 	DoStopClients  = manual("stop-clients", "stop the clients of {volume} and compare both sides")
 	DoStart        = manual("start", "{start}")
 	DoStartMore    = manual("start-more", "start or repair more servers")

@@ -44,6 +44,15 @@ func factsAt(t *testing.T, self, text string) *Facts {
 			st.Roster = st.Drop(id, false)
 		case "witness":
 			st.Roster = st.Appoint(id, roster.Witness)
+		case "async":
+			st.Roster = st.Drop(id, false).Appoint(id, roster.Async)
+			p.Role, p.Waited = roster.Async, false
+		case "lagging":
+			p.State = CatchUp
+		case "copied":
+			p.State = Resync
+		case "apart":
+			p.State, p.Joined = Probe, false
 		case "resyncing":
 			st.Roster, f.Resyncing = st.Drop(id, false), true
 		case "distrusted":
@@ -81,6 +90,13 @@ func TestConditionNamesTheCauseAndTheNextStep(t *testing.T) {
 		{"b", "b resyncing, a dead", Suspended, WhyNoLink, "start [a]; status [c]"},
 		{"b", "b resyncing, c out, a silent", Suspended, WhySilent, "status [a]"},
 		{"b", "b resyncing, c out, b unjoined", Suspended, WhyNotLeading, "status [a]"},
+
+		{"a", "c async", Healthy, "", ""},
+		{"a", "c async, c lagging", Healthy, "", ""},
+		{"a", "c async, c dead", Degraded, WhyAsyncDown, ""},
+		{"a", "c async, c copied", Degraded, WhyAsyncResyncs, "await-resync [c]"},
+		{"a", "c async, c apart", Degraded, WhyAsyncApart, ""},
+		{"a", "b async, b copied, c out", Degraded, WhyOutOfSync, ""},
 
 		{"c", "c witness", Healthy, "", ""},
 		{"c", "c resyncing, c witness", Healthy, "", ""},

@@ -54,7 +54,27 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 			return Degraded, why, next
 		}
 	}
+	if why, next := f.asyncCondition(); why != nil {
+		return Degraded, why, next
+	}
 	return Healthy, nil, nil
+}
+
+// asyncCondition names an asynchronous copy that answers, but on which the operator could not count after a disaster.
+// It returns no reason if there is none. A copy that merely lags is none, because it can be promoted with what it has.
+func (f *Facts) asyncCondition() ([]Reason, []Advice) {
+	for i := range f.Peers {
+		p := &f.Peers[i]
+		id := one(p.ID)
+		switch {
+		case p.Role != roster.Async:
+		case p.State == Resync: // a new copy begins with a resync too
+			return []Reason{{Why: WhyAsyncResyncs, Servers: id}}, []Advice{{Do: DoAwaitResync, Servers: id}}
+		case p.State == Probe: // it gets no records, and may be waiting for a resync
+			return []Reason{{Why: WhyAsyncApart, Servers: id, Cause: &p.Reason}}, nil
+		}
+	}
+	return nil, nil
 }
 
 // beginningCondition returns the condition of a master that does not serve yet.

@@ -112,17 +112,19 @@ var (
 
 // Why a serving volume is degraded.
 var (
-	WhyWitnessDown = worded("witness-down", "the witness {server} does not answer{because}")
-	WhyAsyncDown   = worded("async-down", "the asynchronous copy {server} does not answer{because}")
-	WhyOutOfSync   = worded("out-of-sync", "{servers} {are} not in sync{state}")
-	WhyStopping    = worded("stopping", "it is stopping")
-	WhyForgotten   = worded("forgotten", "the server was excluded with `blockrepl volume member exclude`, and returns when it has kept up for {time}")
-	WhyUnsteady    = worded("unsteady", "the server has left the in-sync set again and again, and returns when it has kept up for {time}")
-	WhyJournalAt   = worded("journal-at", "its journal has reached record number {number} of {of}")
-	WhyImageAt     = worded("image-at", "its image has reached record number {number} of {of}")
-	WhyShed        = worded("shed", "the records that the server lacks were deleted to free some space, so it will be resynced")
-	WhySlowed      = worded("slowed", "writes are slowed down until the server has caught up")
-	WhySlow        = worded("slow", "{server} is slow: each write waits {wait} for it, and {least} for the others")
+	WhyWitnessDown  = worded("witness-down", "the witness {server} does not answer{because}")
+	WhyAsyncDown    = worded("async-down", "the asynchronous copy {server} does not answer{because}")
+	WhyAsyncResyncs = worded("async-resyncs", "the asynchronous copy {server} is being resynced, and cannot be promoted until that ends")
+	WhyAsyncApart   = worded("async-apart", "the asynchronous copy {server} does not follow the master{because}")
+	WhyOutOfSync    = worded("out-of-sync", "{servers} {are} not in sync{state}")
+	WhyStopping     = worded("stopping", "it is stopping")
+	WhyForgotten    = worded("forgotten", "the server was excluded with `blockrepl volume member exclude`, and returns when it has kept up for {time}")
+	WhyUnsteady     = worded("unsteady", "the server has left the in-sync set again and again, and returns when it has kept up for {time}")
+	WhyJournalAt    = worded("journal-at", "its journal has reached record number {number} of {of}")
+	WhyImageAt      = worded("image-at", "its image has reached record number {number} of {of}")
+	WhyShed         = worded("shed", "the records that the server lacks were deleted to free some space, so it will be resynced")
+	WhySlowed       = worded("slowed", "writes are slowed down until the server has caught up")
+	WhySlow         = worded("slow", "{server} is slow: each write waits {wait} for it, and {least} for the others")
 )
 
 // Conditions of a slave.

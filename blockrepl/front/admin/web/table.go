@@ -65,7 +65,7 @@ func (r *row) Badges() (list []badge) {
 }
 
 // badgeStyle returns the CSS class and the label of a member's badge. An asynchronous copy is shown as healthy although
-// it is never in sync.
+// it is never in sync, unless it could not be promoted.
 func (r *row) badgeStyle(m client.MemberStatus) (class, words string) {
 	lag := ""
 	for _, l := range r.Lags {
@@ -84,6 +84,8 @@ func (r *row) badgeStyle(m client.MemberStatus) (class, words string) {
 		return "insync", "in sync"
 	case m.Role == client.RoleWitness:
 		return "witness", "witness"
+	case m.Role == client.RoleAsync && slices.ContainsFunc(r.Resyncs, func(s client.ServerResync) bool { return s.Server == m.Server }):
+		return "out", "resyncing"
 	case m.Role == client.RoleAsync:
 		return "async", cmp.Or(lag, "asynchronous")
 	}

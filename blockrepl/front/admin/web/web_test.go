@@ -343,11 +343,12 @@ func TestDetailsAreSharedAndBounded(t *testing.T) {
 	}
 }
 
-func TestAsynchronousCopyIsHealthyUnlessItsServerIsAway(t *testing.T) {
+func TestAsynchronousCopyIsHealthyUnlessItIsAwayOrResyncing(t *testing.T) {
 	now := &sample{servers: map[string]*client.ServerStatus{"e": {}}}
 	r := newRow(now, &client.ClusterVolume{Master: "a", Lags: []client.ServerLag{{Server: "d", Seconds: 6.2}}, Roster: []client.MemberStatus{
-		{Server: "e", Role: client.RoleAsync}, {Server: "d", Role: client.RoleAsync}, {Server: "c", Role: client.RoleAsync}, {Server: "b", Role: client.RoleCopy}}})
-	want := []badge{{"b", "out", "out of sync"}, {"c", "async", "asynchronous"}, {"d", "async", "7 s behind"}, {"e", "out", "no answer"}}
+		{Server: "e", Role: client.RoleAsync}, {Server: "d", Role: client.RoleAsync}, {Server: "c", Role: client.RoleAsync}, {Server: "b", Role: client.RoleCopy},
+		{Server: "f", Role: client.RoleAsync}}, Resyncs: []client.ServerResync{{Server: "f"}}})
+	want := []badge{{"b", "out", "out of sync"}, {"c", "async", "asynchronous"}, {"d", "async", "7 s behind"}, {"e", "out", "no answer"}, {"f", "out", "resyncing"}}
 	if got := r.Badges(); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

@@ -29,15 +29,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: production, kind: degraded}
             exp_annotations:
-              summary: "production: 4 volumes: a member or a snapshot has been missing for 15 minutes, or verify found an image that differs"
+              summary: "production: 4 volumes: a member or a snapshot has been missing or unusable for 15 minutes, or verify found an image that differs"
               volumes: "v1 v2 v3 v4 "
           - exp_labels: {severity: ticket, cluster: test, kind: degraded, volume: v1}
             exp_annotations:
-              summary: "test: v1: a member or a snapshot has been missing for 15 minutes, or verify found an image that differs"
+              summary: "test: v1: a member or a snapshot has been missing or unusable for 15 minutes, or verify found an image that differs"
               volumes: "v1 v2 "
           - exp_labels: {severity: ticket, cluster: test, kind: degraded, volume: v2}
             exp_annotations:
-              summary: "test: v2: a member or a snapshot has been missing for 15 minutes, or verify found an image that differs"
+              summary: "test: v2: a member or a snapshot has been missing or unusable for 15 minutes, or verify found an image that differs"
               volumes: "v1 v2 "
   - name: an unreachable volume raises an alert, unless only a server that is cut off says so
     interval: 15s
