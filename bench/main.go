@@ -100,6 +100,7 @@ var parts = []part{
 	{"past", withTestData(func(b *bench) { b.past(1); b.past(2) }), nil},
 	{"sums", withTestData((*bench).sums), nil},
 	{"memory", withTestData((*bench).memory), nil},
+	{"crowds", (*bench).crowds, nil},
 }
 
 // choose returns the parts named in a comma-separated list. An empty list selects the parts that the manual shows.

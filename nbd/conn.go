@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 )
 
 // Client identifies the other end of a connection. Its fields do not change once Exports sees it.
@@ -79,7 +81,7 @@ type conn struct {
 	// bounds it, and the reader owns it.
 	missed []*request
 
-	quota quota
+	quota *memory.Quota
 	// batch gathers the replies of the requests that the reader answers by itself, until it runs out of buffered
 	// requests. It is empty while its buf is nil. Owned by the reader.
 	batch piece
@@ -95,7 +97,7 @@ type conn struct {
 }
 
 func newConn(s *Server, sock net.Conn, listener string) *conn {
-	c := &conn{server: s, sock: sock, raw: rawConn(sock), quota: newQuota(s.limits, &s.budget)}
+	c := &conn{server: s, sock: sock, raw: rawConn(sock), quota: memory.NewQuota(s.limits.MaxRequests, s.limits.MaxConnBytes)}
 	c.client = &Client{
 		ID: s.nextID.Add(1), Addr: peerAddr(sock, c.raw), PID: peerPID(sock, c.raw), RemoteAddr: sock.RemoteAddr(),
 		Listener: listener, Since: time.Now(), conn: c,
@@ -130,8 +132,8 @@ func (c *conn) serve() {
 		return
 	}
 	defer c.server.leave(c)
-	c.quota.share = c.server.budget.open(c.info.Name)
-	defer c.server.budget.close(c.info.Name)
+	c.quota.Open(c.server.budget, c.info.Name)
+	defer c.quota.Close()
 	if skipped, ok := c.server.attachLogLimit.allow(); ok {
 		c.log.Info("nbd client attached", "export", c.info.Name, "size", c.info.Size, "readonly", c.info.ReadOnly,
 			"tls", c.client.TLS, "unlogged", skipped)
@@ -148,7 +150,7 @@ func (c *conn) serve() {
 		c.flush()
 		// Wait until all requests in flight are answered. Only an abort, as when Shutdown runs out of time, ends this
 		// wait early.
-		if e := c.quota.idle(c.ctx); e == nil && c.client.TLS {
+		if e := c.quota.Idle(c.ctx); e == nil && c.client.TLS {
 			_ = c.out.conn.Close() // sends TLS close_notify; the client may already be gone
 		} else if e == nil && errors.Is(err, errDraining) {
 			c.suspend()
@@ -163,7 +165,7 @@ func (c *conn) serve() {
 // finish waits until the disk has ended every request, stops the connection's goroutines, and closes the disk.
 func (c *conn) finish() {
 	c.pushBatch()                          // the outbox is already dead, so this only frees the batch's buffer
-	_ = c.quota.idle(context.Background()) // needs no timeout, because the disk must end its requests soon after c.ctx ends
+	_ = c.quota.Idle(context.Background()) // needs no timeout, because the disk must end its requests soon after c.ctx ends
 	close(c.work)
 	close(c.out.stop)
 	c.wg.Wait()

@@ -50,9 +50,6 @@ const (
 	stallBytes = 64 << 10
 	// reapEvery is how often the server looks for stalled and departed clients.
 	reapEvery = time.Second
-	// connReserve is the buffer space that a connection may hold outside the server's budget, so that slow
-	// clients cannot starve it.
-	connReserve = 512 << 10
 	// unixSendBytes is the size of the send buffer that the server requests for unix sockets. It costs up to twice this
 	// much kernel memory for each connection.
 	unixSendBytes = 2 << 20
@@ -70,8 +67,8 @@ const (
 
 // Limits are the bounds an operator may set. Zero means the default.
 //
-// Memory: the server's buffers take MaxBytes + MaxClients × (512 KiB + 64 KiB) + MaxHandshakes × 80 KiB, with the
-// defaults 256 + 144 + 10 = 410 MiB. A disk's own buffers for submitted writes come on top. Clients that read no
+// Memory: the server's buffers take 1.25 × MaxBytes + MaxClients × (512 KiB + 64 KiB) + MaxHandshakes × 80 KiB, with the
+// defaults 320 + 144 + 10 = 474 MiB. A disk's own buffers for submitted writes come on top. Clients that read no
 // replies can at most double that amount, through the headers of small replies and two batches of 256 KiB each.
 type Limits struct {
 	// MaxClients is how many connections may have an export open. One more is refused with a policy error. Default 256.
@@ -97,7 +94,8 @@ type Limits struct {
 	MaxConnBytes int64
 	// MaxBytes is how many bytes of buffers all connections together may hold, beyond 512 KiB each. While several
 	// exports are open, the connections of one export may hold at most as much as they leave free for the others, or
-	// else a single request. Default 256 MiB.
+	// else a single request. A quarter as much is kept on top for exports that hold nothing, so that hung exports do not
+	// stop the others. Default 256 MiB.
 	MaxBytes int64
 }
 

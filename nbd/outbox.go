@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 )
 
 // outbox gathers replies and writes many of them with one system call. Comes from: the reader (whole batches), workers
@@ -23,7 +25,7 @@ import (
 type outbox struct {
 	conn  net.Conn
 	raw   syscall.RawConn // nil: not a plain socket (TLS, a pipe)
-	quota *quota
+	quota *memory.Quota
 	fail  func(error) // called when the socket fails
 
 	wake  chan struct{} // capacity 1: wakes the writer goroutine
@@ -55,7 +57,7 @@ type piece struct {
 	cost int64
 }
 
-func (o *outbox) init(conn net.Conn, raw syscall.RawConn, q *quota, fail func(error)) {
+func (o *outbox) init(conn net.Conn, raw syscall.RawConn, q *memory.Quota, fail func(error)) {
 	o.conn = conn
 	o.raw = raw
 	o.quota = q
@@ -84,7 +86,7 @@ func (o *outbox) small(add func(b []byte) []byte, cost int64) {
 	o.mu.Lock()
 	if o.dead {
 		o.mu.Unlock()
-		o.quota.release(1, cost)
+		o.quota.Release(1, cost)
 		return
 	}
 	p := o.freePieceLocked()
@@ -314,7 +316,7 @@ func (o *outbox) giveBack(ps []piece) {
 		cost += ps[i].cost
 	}
 	if reqs > 0 || cost > 0 {
-		o.quota.release(reqs, cost)
+		o.quota.Release(reqs, cost)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 )
 
 // Options configure a Server.
@@ -36,7 +37,7 @@ type Server struct {
 	tlsMode        TLSMode
 	tls            atomic.Pointer[tlsSetup] // the TLS configuration for new handshakes; nil if TLS is off
 	limits         Limits
-	budget         budget
+	budget         *memory.Pool
 	logLimit       logLimit // limits the log lines about refusals and abnormal ends
 	attachLogLimit logLimit // limits the log lines about clients that attach and leave
 
@@ -83,7 +84,7 @@ func NewServer(o Options) (*Server, error) {
 		listeners: map[net.Listener]struct{}{}, conns: map[*conn]*connState{}, handshakes: list.New(),
 	}
 	s.tls.Store(setup)
-	s.budget.free = l.MaxBytes
+	s.budget = memory.NewPool(l.MaxBytes)
 	s.logLimit.tokens = logBurst
 	s.attachLogLimit.tokens = logBurst
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
@@ -145,7 +146,7 @@ func (s *Server) ServeConn(ctx context.Context, sock net.Conn) error {
 // negotiating, it evicts an old one, since a real client finishes within milliseconds.
 func (s *Server) register(sock net.Conn, listener string) (*conn, error) {
 	c := newConn(s, sock, listener)
-	c.out.init(sock, c.raw, &c.quota, c.abort)
+	c.out.init(sock, c.raw, c.quota, c.abort)
 	s.mu.Lock()
 	if s.closing {
 		s.mu.Unlock()
@@ -345,9 +346,7 @@ func (s *Server) Stats() Stats {
 		}
 	}
 	s.mu.Unlock()
-	s.budget.mu.Lock()
-	st.BudgetBytes = s.budget.free
-	s.budget.mu.Unlock()
+	st.BudgetBytes = s.budget.Free()
 	slices.SortFunc(st.Conns, func(a, b ConnStats) int { return cmp.Compare(a.ID, b.ID) })
 	return st
 }

@@ -39,11 +39,12 @@ type Stats struct {
 }
 
 func (c *conn) snapshot() ConnStats {
+	inFlight, heldBytes := c.quota.Held()
 	return ConnStats{
 		ID: c.client.ID, Addr: c.client.Addr, TLSName: c.client.TLSName, Export: c.info.Name, ReadOnly: c.info.ReadOnly,
 		Since: c.client.Since, Requests: c.stats.requests.Load(), Reads: c.stats.reads.Load(),
 		ReadBytes: c.stats.readBytes.Load(), Writes: c.stats.writes.Load(), WriteBytes: c.stats.writeBytes.Load(),
-		InFlight: int(c.quota.reqs.Load()), HeldBytes: c.quota.bytes.Load(),
+		InFlight: inFlight, HeldBytes: heldBytes,
 	}
 }
 

@@ -119,11 +119,11 @@ func (c *conn) grow() error {
 // admit reserves quota for one more request, which holds cost bytes of buffers. It waits if the connection or the
 // server is at its limit.
 func (c *conn) admit(cost int64) error {
-	if c.quota.tryAcquire(cost) {
+	if c.quota.TryAcquire(cost) {
 		return nil
 	}
 	c.flush() // send the batched replies first, because the wait may not end until the client has them
-	if err := c.quota.acquire(c.ctx, cost); err != nil {
+	if err := c.quota.Acquire(c.ctx, cost); err != nil {
 		return c.ended(err)
 	}
 	return nil
@@ -254,7 +254,7 @@ func (c *conn) readSmall(h *header, cost int64) bool {
 	switch {
 	case err != nil:
 		if c.hang(err) {
-			c.quota.release(1, cost)
+			c.quota.Release(1, cost)
 			return true
 		}
 		c.logRefused(h, Errno(err, false), err)
@@ -299,12 +299,12 @@ func (c *conn) write(h *header) error {
 	}
 	if err := c.in.readFull(data); err != nil {
 		c.disk.Free(data)
-		c.quota.release(1, int64(n))
+		c.quota.Release(1, int64(n))
 		return fmt.Errorf("read the payload of a write of %d at %d: %w", n, h.off, err)
 	}
 	if err := c.checkConnected(); err != nil {
 		c.disk.Free(data)
-		c.quota.release(1, int64(n))
+		c.quota.Release(1, int64(n))
 		return err
 	}
 	c.submit(h, OpWrite, data)
@@ -317,7 +317,7 @@ func (c *conn) change(h *header, op Op) error {
 		return err
 	}
 	if err := c.checkConnected(); err != nil {
-		c.quota.release(1, 0)
+		c.quota.Release(1, 0)
 		return err
 	}
 	c.submit(h, op, nil)
@@ -413,7 +413,7 @@ func (c *conn) answer(r *request, err error) {
 		return
 	}
 	if c.hang(err) {
-		c.quota.release(1, r.cost)
+		c.quota.Release(1, r.cost)
 		return
 	}
 	errno := Errno(err, r.cmd == proto.CmdWriteZeroes && r.flags&proto.CmdFlagFastZero != 0)
@@ -429,7 +429,7 @@ func (c *conn) answerRead(h *header, buf *buffer, cost int64, err error) {
 	switch {
 	case err != nil && c.hang(err):
 		buf.put()
-		c.quota.release(1, cost)
+		c.quota.Release(1, cost)
 	case err != nil:
 		buf.put()
 		c.logRefused(h, Errno(err, false), err)

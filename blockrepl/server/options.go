@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/backup/destination"
 	"github.com/blockrepl/blockrepl/blockrepl/backup/uploader"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -34,9 +35,6 @@ const (
 	DefaultPeerTimeout = 2 * time.Second
 	DefaultSilence     = 500 * time.Millisecond // for Options.Silence, if the configuration sets no peer_timeout
 	DefaultIOTimeout   = 60 * time.Second
-	// ringBytes is the default memory budget for the recent records of all volumes together. Records that are not
-	// applied yet may take as much again. Older records are read from the journal.
-	ringBytes = 32 << 20
 )
 
 // Options configures a Server. The hooks at the end are for the simulator; nil selects the real
@@ -132,7 +130,7 @@ func (tcpNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
 func (o *Options) setDefaults() {
 	o.PeerTimeout = cmp.Or(o.PeerTimeout, DefaultPeerTimeout)
 	o.IOTimeout = cmp.Or(o.IOTimeout, DefaultIOTimeout)
-	o.RingBytes = cmp.Or(o.RingBytes, ringBytes)
+	o.RingBytes = cmp.Or(o.RingBytes, memory.Recent)
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}

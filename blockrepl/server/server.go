@@ -110,7 +110,7 @@ func NewServer(o Options) (*Server, error) {
 	}, s.Relay)
 	s.uploader = uploader.NewService(o.Archive)
 	s.host.NewTailer = s.uploader.NewTailer
-	s.host.Ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
+	s.host.Ring = apply.NewBudget(o.RingBytes)
 	s.host.Sections = func() []datadir.Volume { return named(s.sections.Load().all()) }
 	s.host.JudgeSection = func(o *volume.Options) (outside, await []record.ServerID) {
 		return s.outside(o), s.membership.JudgeSection(o.Name).Await

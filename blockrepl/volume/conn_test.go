@@ -25,7 +25,7 @@ import (
 func TestReadWaitingForASlotTimesOutAndDisconnects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := Config{IOTimeout: time.Minute, Clock: clock.New().Now}
-		v := &Volume{host: &Host{Config: o, Pacer: new(pacer.Server)}, in: newInbox()}
+		v := &Volume{host: &Host{Config: o, Pacer: new(pacer.Server)}, in: newInbox(nil)}
 		v.clients.init(v)
 		v.published.size.Store(512)
 		if !v.clients.gate.TryAcquire(readsMax) {
@@ -50,7 +50,7 @@ func TestReadOfAHungImageDisconnectsTheClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, master := range []bool{true, false} {
 			o := Config{IOTimeout: time.Minute, Clock: clock.New().Now}
-			v := &Volume{host: &Host{Config: o, Pacer: new(pacer.Server)}, in: newInbox()}
+			v := &Volume{host: &Host{Config: o, Pacer: new(pacer.Server)}, in: newInbox(nil)}
 			v.clients.init(v)
 			v.Applier, _ = apply.New(nil, apply.Options{})
 			if master {
@@ -79,7 +79,7 @@ func TestReadOfAHungImageDisconnectsTheClient(t *testing.T) {
 // A connection that was let go of in the very moment it was made ended before it began:
 // its attachment held the volume until the server was restarted.
 func TestConnectionOpenAlwaysPrecedesClose(t *testing.T) {
-	v := &Volume{in: newInbox()}
+	v := &Volume{in: newInbox(nil)}
 	v.clients.init(v)
 	for n := range 100_000 {
 		c := &Conn{v: v, gone: make(chan struct{})}

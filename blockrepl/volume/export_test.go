@@ -1,7 +1,9 @@
 package volume
 
 import (
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -19,11 +21,20 @@ func (v *Volume) ReportSynced(seq record.Seq) { v.in.synced(v.in.journalResets()
 
 func (v *Volume) Growing() (progress func(done, total int64), end func()) { return v.growing() }
 
+// EvictRecords empties the ring, as the writes of other volumes do.
+func (v *Volume) EvictRecords() { v.ring.Clear() }
+
+// Frame returns what a link would send next of the records from..to.
+func (v *Volume) Frame(from, to record.Seq) (*wire.Append, error) {
+	m, _, err := peerAdapter{v}.Frame(nil, *v.published.epoch.Load(), from, to)
+	return m, err
+}
+
 // FillInbox makes the inbox count as full of peers' messages.
 func (v *Volume) FillInbox() {
 	v.in.mu.Lock()
 	defer v.in.mu.Unlock()
-	v.in.now.recv = inboxBytesMax + 1
+	v.in.now.recv = memory.Received + 1
 }
 
 // QueuedBytes returns the size of the operations that wait for the loop.

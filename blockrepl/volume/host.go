@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -57,7 +58,8 @@ type Config struct {
 // Host has the volumes of one server, and everything that they share. The server fills in the exported fields as it
 // starts: Links before Start, and the others before Open. They do not change afterwards.
 type Host struct {
-	packers atomic.Int32 // the goroutines that compress writes; see conn_pack.go
+	packers  atomic.Int32  // the goroutines that compress writes; see conn_pack.go
+	received *memory.Meter // see inbox.go
 
 	Config
 	Began        replica.Time // when the server started
@@ -126,7 +128,7 @@ type Catalog interface {
 
 // NewHost returns a Host without volumes. It opens nothing.
 func NewHost(c Config, r *relay.Relay) *Host {
-	h := &Host{Config: c, Relay: r, scrubSlots: scrub.NewSlots()}
+	h := &Host{Config: c, Relay: r, received: memory.NewMeter(memory.Received), scrubSlots: scrub.NewSlots()}
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.Pacer = pacer.NewServer(h.Monotonic)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -16,17 +17,19 @@ import (
 // Comes from: client goroutines, link readers, committer, applier, checkpointer, timers and commands. Does: queues a
 // volume's events while its loop is busy. Goes to: the loop, which takes them as one batch.
 //
-// Operations are bounded by opsBytesMax, reads by readsMax and peer messages by inboxBytesMax. Beyond these bounds the
+// Operations are bounded by opsBytesMax, reads by readsMax and peer messages by memory.Received. Beyond these bounds the
 // sender blocks or drops. Each disk goroutine posts only the highest number that it has completed. The other events are
 // few for each link, client or command, or one for each heartbeat period of a jammed link.
 type inbox struct {
-	wake chan struct{} // capacity 1: something was posted
+	wake     chan struct{} // capacity 1: something was posted
+	received *memory.Meter // the peers' messages of all volumes, from receive until the loop is done with them
 
-	mu     sync.Mutex
-	taken  sync.Cond // signalled when peers' messages were taken, and at close
-	closed bool
-	now    arrivals
-	spare  arrivals // the arrays of the last round, for reuse
+	mu      sync.Mutex
+	taken   sync.Cond // signalled when peers' messages were taken, and at close
+	closed  bool
+	metered int64 // this inbox's bytes in received
+	now     arrivals
+	spare   arrivals // the arrays of the last round, for reuse
 	// resets counts the resets of the journal. Results of work that began before the last reset are dropped.
 	resets uint64
 	// rounds counts the calls of take. stuck is set when the inbox has been full for inboxPatience without such a call.
@@ -62,21 +65,17 @@ func (t *arrivals) onlyReplicates() bool {
 	return len(t.ops) == 0 && len(t.calls) == 0
 }
 
-func newInbox() *inbox {
-	in := &inbox{wake: make(chan struct{}, 1)}
+func newInbox(received *memory.Meter) *inbox {
+	in := &inbox{wake: make(chan struct{}, 1), received: received}
 	in.taken.L = &in.mu
 	return in
 }
 
-// take returns everything queued. The result is valid until the next call.
+// take returns everything queued. The caller must pass the result to done before the next call.
 func (in *inbox) take() *arrivals {
 	in.mu.Lock()
 	in.now, in.spare = in.spare, in.now
 	t := &in.now
-	clear(t.events)
-	clear(t.ops)
-	clear(t.reads)
-	clear(t.calls)
 	*t = arrivals{events: t.events[:0], ops: t.ops[:0], reads: t.reads[:0], calls: t.calls[:0]}
 	in.rounds.Add(1)
 	in.stuck = false
@@ -86,6 +85,31 @@ func (in *inbox) take() *arrivals {
 	in.mu.Unlock()
 	return &in.spare
 }
+
+// done tells the inbox that the loop has processed t. The inbox lets go of its messages and operations, because the next
+// take may be far off.
+func (in *inbox) done(t *arrivals) {
+	clear(t.events)
+	clear(t.ops)
+	clear(t.reads)
+	clear(t.calls)
+	if t.recv == 0 {
+		return
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.meterLocked(-min(t.recv, in.metered)) // close has given up all
+}
+
+func (in *inbox) meterLocked(n int64) {
+	if n != 0 {
+		in.metered += n
+		in.received.Add(n)
+	}
+}
+
+// fullLocked reports whether the loop must take the queued messages before it gets more records.
+func (in *inbox) fullLocked() bool { return in.received.TooMuch(in.now.recv) }
 
 // add calls put under the lock to queue something, and wakes the loop. After close it does not call put, and returns
 // false.
@@ -114,21 +138,22 @@ func (in *inbox) postIf(resets uint64, ev replica.Event) {
 	})
 }
 
-// receive queues a peer's message of n bytes. It blocks while the inbox is full, to slow the peer down. It does not
+// receive queues a peer's message with n bytes of records. Those wait while the inbox is full, to slow the peer down. It does not
 // wait for a hung loop, because other volumes share the link. It then drops streamed records, which a slave requests
 // again. All other messages are queued anyway, because their senders bound them.
 func (in *inbox) receive(ev replica.Received, n int) {
 	in.mu.Lock()
 	defer clock.Signal(in.wake)
 	defer in.mu.Unlock()
-	for in.now.recv > inboxBytesMax && !in.closed && !in.stuck {
+	for n > 0 && in.fullLocked() && !in.closed && !in.stuck {
 		in.awaitTakeLocked()
 	}
-	if _, records := ev.Msg.(*wire.Append); in.closed || records && in.now.recv > inboxBytesMax {
+	if _, records := ev.Msg.(*wire.Append); in.closed || records && in.stuck && in.fullLocked() {
 		return
 	}
 	in.now.events = append(in.now.events, ev)
 	in.now.recv += int64(n)
+	in.meterLocked(int64(n))
 }
 
 // awaitTakeLocked waits for the next take, for at most inboxPatience.
@@ -222,6 +247,7 @@ func (in *inbox) reset() {
 func (in *inbox) close() {
 	in.mu.Lock()
 	in.closed = true
+	in.meterLocked(-in.metered)
 	in.taken.Broadcast()
 	in.mu.Unlock()
 	clock.Signal(in.wake)

@@ -31,9 +31,8 @@ const (
 	quiesceTimeouts = 2
 	// usedFor is how long after a write a volume fails over ahead of the unused ones (peer/untold.go).
 	usedFor = 30 * time.Second
-	// inboxBytesMax bounds a volume's unprocessed peer messages, in bytes. Beyond it the link is not read; if
-	// the loop stalls for inboxPatience, streamed records are dropped instead.
-	inboxBytesMax = 64 << 20
+	// inboxPatience is how long a link waits for the loop of a volume that has too much of memory.Received. The volume's
+	// streamed records are then dropped instead.
 	inboxPatience = 500 * time.Millisecond
 
 	// reopenMin and reopenMax bound the exponential backoff for reopening an image that failed at startup.

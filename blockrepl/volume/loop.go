@@ -52,6 +52,7 @@ func (v *Volume) runLoop() {
 // round feeds one batch from the inbox to the state machine and executes the effects.
 func (v *Volume) round() {
 	t := v.in.take()
+	defer v.in.done(t)
 	now := v.host.Clock()
 	// Read the wall clock only if the round may create a record, or a tick is due. If another round numbers a write
 	// that was held back, the record's time is still later than that write's arrival, and at most a tick old.

@@ -125,6 +125,28 @@ func TestProbeOfAReplacedImageIsDropped(t *testing.T) {
 	})
 }
 
+// Bug: a resend of records that the slave had acknowledged meanwhile closed the link of all volumes, if those records had
+// left both the ring and the journal.
+func TestResendSkipsTheRecordsThatEveryCopyHas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewMemCluster(t, 2, nil)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		cl := c.Connect(0, "client")
+		cl.Write(0, []byte("trimmed"))
+		c.Await(0, "trimmed", func(s client.VolumeStatus) bool { return s.FirstKept > s.Last })
+		cl.Write(0, []byte("kept"))
+		v, last := c.Vol(0), record.Seq(c.Status(0).Last)
+		v.EvictRecords()
+		if m, err := v.Frame(1, last-1); m != nil || err != nil {
+			t.Errorf("only trimmed records: got %v, %v; want nothing to send", m, err)
+		}
+		if m, err := v.Frame(1, last); err != nil || m == nil || m.Records[0].Seq != last {
+			t.Errorf("got %v, %v; want record %d", m, err, last)
+		}
+	})
+}
+
 // A volume whose loop hung stopped all others on the same link, once its inbox was
 // full.
 func TestHungVolumeDoesNotBlockTheLink(t *testing.T) {

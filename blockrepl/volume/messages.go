@@ -131,6 +131,11 @@ func (v *Volume) readForLink(dst []*record.Record, epoch record.Epoch, from, to 
 	return append(dst, recs[:min(record.Seq(len(recs)), to-from+1)]...), err // another link may have asked for more
 }
 
+// allCopiesInSync reports whether writes wait for every copy. Each of them then has all records that were trimmed.
+func (v *Volume) allCopiesInSync() bool {
+	return len(v.published.roster.Load().OutOfSync()) == 0 && !v.published.hasAsync.Load()
+}
+
 // Frame returns the next records to stream to a slave: from the in-memory ring, or from the journal if the slave is far
 // behind.
 func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
@@ -143,6 +148,12 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 	switch {
 	case errors.Is(err, journal.ErrNotYet):
 		return nil, false, nil // the journal is full or slow; Volume.retry or the late read resumes the stream
+	case errors.Is(err, journal.ErrTrimmed) && v.allCopiesInSync():
+		// The slave has asked for the records again, and has acknowledged them before the link got to the resend.
+		if first := v.log.Load().Begin().Seq + 1; from < first && first <= to {
+			return l.Frame(dst, epoch, first, to)
+		}
+		return nil, false, nil
 	case errors.Is(err, journal.ErrTrimmed):
 		if recs, err = v.snapshotTransfers.borrower.Records(from, to, peer.FrameRecords, peer.FrameBytes); err != nil {
 			return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)

@@ -15,7 +15,7 @@ import (
 func TestOnlyCommittedRecordsYieldToClientIO(t *testing.T) {
 	server, b := pacer.NewServer(func() time.Duration { return 1 }), record.MustServerID("b")
 	v := &Volume{activity: activity{catchUp: server.NewVolume(nil).NewCatchUp()}}
-	v.ring.Budget = apply.NewBudget(1<<20, 1)
+	v.ring.Budget = apply.NewBudget(1 << 20)
 	v.published.roster.Store(new(roster.Roster))
 	v.published.commit.Store(10)
 	server.Read()

@@ -137,7 +137,6 @@ func (h *Host) changed(v *Volume) {
 // Open opens each volume's log and image. One failure does not affect the other volumes, and images are retried. If
 // every volume fails permanently, Open fails, so that the operator notices immediately.
 func (h *Host) Open(volumes []Options) error {
-	h.Ring.Share(len(volumes))
 	logs, err := h.FindLogs(h.Logger)
 	if err != nil {
 		return err
@@ -211,7 +210,6 @@ func (h *Host) Add(o Options) (*Volume, error) {
 		added = true
 		h.set.Store(h.volumesNow().with(v))
 		h.changed(v)
-		h.Ring.Share(len(h.All()))
 		v.start()
 		return peerAdapter{v}
 	})

@@ -176,7 +176,7 @@ func (v *Volume) openWith(o opener, logs *datadir.FoundLogs) error {
 
 func bareVolume(h *Host, opt Options) *Volume {
 	v := &Volume{
-		host: h, tag: opt.Tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), created: make(chan struct{}),
+		host: h, tag: opt.Tag(), opt: opt, in: newInbox(h.received), began: time.Now(), loopDone: make(chan struct{}), created: make(chan struct{}),
 		fault: faultState{happened: make(chan struct{})}, woken: make(chan struct{}, 1),
 	}
 	v.home.Store(h.Stores.Data)

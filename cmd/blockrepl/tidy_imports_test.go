@@ -16,11 +16,11 @@ import (
 var floors = []string{"sim", "plugs", "front", "operation", "server", "cluster", "volume", "link", "report", "store", "base", "core", "client"}
 
 // otherFloors has the packages whose floor is not their folder. The folder snapshot gathers one subject, so it spans
-// three floors. Packages backoff and parse import nothing, so the client may use them too. Package status
+// three floors. Packages backoff, memory and parse import nothing, so the client may use them too. Package status
 // asks the whole server and its plugs.
 var otherFloors = map[string]string{
 	"snapshot/pointintime": "volume", "snapshot/transfer": "volume", "snapshot": "store", "snapshot/schedule": "core",
-	"report/status": "operation", "base/backoff": "client", "base/parse": "client",
+	"report/status": "operation", "base/backoff": "client", "base/memory": "client", "base/parse": "client",
 }
 
 // features are the folders that stand beside the floors.
@@ -140,9 +140,9 @@ func TestTidyOnlyTheJournalKnowsPebble(t *testing.T) {
 func TestTidyPromisedPackagesStayLight(t *testing.T) {
 	all := readPackages(t)
 	for name, allowed := range map[string][]string{
-		"nbd":              {"nbd/internal", "blockrepl/base/backoff"},
+		"nbd":              {"nbd/internal", "blockrepl/base/backoff", "blockrepl/base/memory"},
 		"nbd/nbdclient":    {"nbd/internal"},
-		"nbd/nbdtest":      {"nbd", "blockrepl/base/backoff"},
+		"nbd/nbdtest":      {"nbd", "blockrepl/base/backoff", "blockrepl/base/memory"},
 		"journal":          {"journal/record"},
 		"journal/record":   {},
 		"blockrepl/client": {"nbd/nbdclient", "nbd/internal", "blockrepl/base/backoff", "blockrepl/base/parse"},

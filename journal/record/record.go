@@ -322,6 +322,9 @@ type Record struct {
 	holds int32
 }
 
+// CachedBytes returns the size of the buffer that TakePlain would return. It must not be called concurrently with TakePlain.
+func (r *Record) CachedBytes() int { return cap(r.plain) }
+
 // TakePlain returns the uncompressed payload of a write that this process compressed, which saves decompressing it. It
 // returns nil for any other record, and on a second call. Only the goroutine that applies the record to the image may
 // call it, and it may Free the bytes.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -197,6 +198,7 @@ type Door struct {
 	cfg     Config
 	tunnels atomic.Int32 // counts the tunnels being served
 	teams   fair.Pool    // counts those that have named their volume
+	memory  *memory.Pool // for their requests
 
 	mu     sync.Mutex // guards the maps, and the groups' disks; never held while blocking
 	groups map[groupKey]*group
@@ -205,5 +207,5 @@ type Door struct {
 
 // New returns a Door. It starts no goroutines: those belong to each Disk and to each call of Serve.
 func New(cfg Config) *Door {
-	return &Door{cfg: cfg, groups: map[groupKey]*group{}, users: map[defaultName]*group{}}
+	return &Door{cfg: cfg, memory: memory.NewPool(memory.Tunnels), groups: map[groupKey]*group{}, users: map[defaultName]*group{}}
 }

@@ -157,7 +157,7 @@ type frame struct {
 	header
 	payload []byte
 	isData  bool  // payload is a volume's data, which may be compressed
-	cost    int64 // in a reply: the bytes that the request holds of the member's tunnelBytes budget
+	cost    int64 // in a reply: the bytes that the request holds of the tunnel's quota at the member
 }
 
 // stream is one end of a tunnel. One goroutine receives, one runs runSender, and any may send.

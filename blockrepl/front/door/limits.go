@@ -52,6 +52,7 @@ const (
 	tunnelsDefault = 4096
 	// tunnelBytes bounds the requests in flight in one tunnel. Each request counts as its length plus requestCost. At
 	// the bound the member stops reading from the tunnel. The bound exceeds package nbd's limit for one connection.
+	// memory.Tunnels bounds all tunnels together.
 	tunnelBytes = 80 << 20
 	requestCost = 16 << 10
 )

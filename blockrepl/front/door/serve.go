@@ -12,9 +12,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/fair"
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
-	"golang.org/x/sync/semaphore"
 )
 
 // Comes from: remote.go on another server, authenticated by package peer. Does: carries out the requests that the door
@@ -28,7 +28,7 @@ type inbound struct {
 	from      record.ServerID
 	certified bool
 
-	budget   *semaphore.Weighted
+	quota    *memory.Quota            // open from the first request on, which names the volume
 	wg       sync.WaitGroup           // waits for the sender, and for requests that may block
 	upstream atomic.Pointer[Upstream] // nil until opConnect has succeeded
 
@@ -47,11 +47,13 @@ func (d *Door) ServeFrom(ctx context.Context, member Backend, conn net.Conn, fro
 	if d.tunnels.Add(1) > int32(cmp.Or(d.cfg.TunnelsMax, tunnelsDefault)) {
 		return
 	}
-	t := &inbound{door: d, member: member, from: from, certified: certified, budget: semaphore.NewWeighted(tunnelBytes)}
+	t := &inbound{door: d, member: member, from: from, certified: certified, quota: memory.NewQuota(tunnelBytes/requestCost, tunnelBytes)}
 	t.stream = newStream(ctx, conn, t.sendHeld)
 	t.sent = func(f *frame) {
 		record.Free(f.payload)
-		t.budget.Release(f.cost)
+		if f.op == opReply {
+			t.quota.Release(1, f.cost)
+		}
 	}
 	t.wg.Go(t.runSender)
 	err := t.serveNext(true)
@@ -63,6 +65,7 @@ func (d *Door) ServeFrom(ctx context.Context, member Backend, conn net.Conn, fro
 	if l := t.upstream.Load(); l != nil {
 		(*l).Close()
 	}
+	t.quota.Close() // also for the requests whose replies were never sent
 	if errors.Is(err, errProtocol) {
 		d.cfg.Logger.Warn("tunnel closed", "peer", from.String(), "err", err)
 	}
@@ -90,9 +93,12 @@ func (t *inbound) serveNext(first bool) error {
 	if h.op == opRead {
 		cost += h.n
 	}
-	if h.op != opRead || !t.budget.TryAcquire(cost) {
-		t.handHeldOver() // because the budget or the upstream may make this goroutine wait
-		if err := t.budget.Acquire(t.ctx, cost); err != nil {
+	if first {
+		cost = requestCost // within the reserve, because the tunnel has no account yet
+	}
+	if h.op != opRead || !t.quota.TryAcquire(cost) {
+		t.handHeldOver() // because the quota or the upstream may make this goroutine wait
+		if err := t.quota.Acquire(t.ctx, cost); err != nil {
 			return err
 		}
 	}
@@ -113,6 +119,9 @@ func (t *inbound) serveNext(first bool) error {
 		var args arguments
 		if json.Unmarshal(payload, &args) != nil || first && args.Request == nil {
 			return fmt.Errorf("%w: request %d has malformed arguments", errProtocol, h.op)
+		}
+		if first {
+			t.quota.Open(t.door.memory, args.Request.Export.Volume)
 		}
 		t.wg.Go(func() {
 			var text []byte

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
@@ -29,6 +30,10 @@ const (
 	RecordsMax = 512
 	BytesMax   = 1 << 20
 )
+
+// reservationLife is how long a batch counts against memory.Applying. A batch that takes longer may have met a hung disk,
+// which must not stop the volumes on other disks.
+const reservationLife = 2 * time.Second
 
 // Applier writes committed records to the image.
 type Applier struct {
@@ -79,8 +84,7 @@ type Applier struct {
 	// Scratch buffers, which only Run's goroutine uses.
 	recs    []*record.Record
 	changes []image.Change
-	plain   []byte
-	taken   [][]byte        // cached uncompressed payloads, taken from the records
+	taken   [][]byte        // the uncompressed payloads of the batch, from record.Alloc
 	loans   []*journal.Loan // the journal payloads from which the current batch reflinks
 }
 
@@ -207,6 +211,8 @@ func (a *Applier) next() (from, to record.Seq, ok bool) {
 // Run applies records until Close or a disk failure.
 func (a *Applier) Run() {
 	defer a.prefetch.stop()
+	account := a.ring.Budget.batches.Open(a)
+	defer account.Close()
 	for {
 		from, to, ok := a.next()
 		if !ok {
@@ -214,7 +220,9 @@ func (a *Applier) Run() {
 		}
 		resets := a.v.JournalResets()
 		imageResets := a.ImageVersion().Resets
+		release := a.reserve(account, from)
 		last, bytes, failed := a.step(from, to)
+		release()
 		if failed != nil {
 			damage, damaged := errors.AsType[*journal.CorruptError](failed.err)
 			switch {
@@ -237,6 +245,7 @@ func (a *Applier) Run() {
 		}
 		a.v.Applied(resets, last, a.found) // report first: the loop ignores a checkpoint above its applied number
 		a.applied.Store(uint64(last))
+		a.ring.noteApplied(last)
 		a.v.Fits()
 		a.check.Dirtied(bytes)
 	}
@@ -268,6 +277,30 @@ func (a *Applier) repair(resets uint64, err error) bool {
 	return a.v.Mend(err) || a.v.JournalResets() != resets
 }
 
+// reserve waits until the server has the memory for the batch that begins with record seq, and returns the function that
+// releases it. Small records from the ring need none.
+func (a *Applier) reserve(account *memory.Account, seq record.Seq) (release func()) {
+	h, inRing := a.ring.header(seq)
+	if log := a.log(); !inRing && log != nil {
+		h, _ = log.Header(seq) // step meets the same error, and reports it
+	}
+	n := int64(h.Stored)
+	if h.Codec != record.CodecNone {
+		n += h.Length
+	}
+	if inRing && n < largeWrite {
+		return func() {}
+	}
+	n = min(max(n, a.batchBytes()), memory.Applying)
+	_ = account.Take(context.Background(), n) // needs no context, because each batch ahead ends within reservationLife
+	give := sync.OnceFunc(func() { account.Give(n) })
+	expiry := time.AfterFunc(reservationLife, give)
+	return func() {
+		expiry.Stop()
+		give()
+	}
+}
+
 // step applies one batch, a prefix of the records from..to.
 func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, failed *failure) {
 	recs, own, err := a.read(from, to)
@@ -289,7 +322,6 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	a.prefetch.batch(recs)
 	a.applying.Store(uint64(last))
 	a.changes = a.changes[:0]
-	a.plain = a.plain[:0]
 	a.found = nil
 	for _, rec := range recs {
 		if slices.Contains(a.missed, rec.Seq) {
@@ -325,9 +357,6 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	a.free(all, own)
 	clear(all)
 	a.recs = all
-	if cap(a.plain) > BytesMax {
-		a.plain = nil // drop oversized scratch: a server may have a thousand volumes
-	}
 	return last, bytes, nil
 }
 
@@ -369,27 +398,20 @@ func fits(recs []*record.Record, plainMax int64) int {
 	return len(recs)
 }
 
-// payload returns the uncompressed data of a write. The result may lie in scratch memory, and stays valid until the
-// changes are flushed, even if later calls need a larger scratch buffer.
-func (a *Applier) payload(rec *record.Record) ([]byte, error) {
+// payload returns the uncompressed data of a write, which stays valid until the changes are flushed. The applier keeps no
+// buffer for it, because a server may have a thousand appliers.
+func (a *Applier) payload(rec *record.Record) (p []byte, err error) {
 	if rec.Codec == record.CodecNone {
 		return rec.Payload(nil)
 	}
-	if p := rec.TakePlain(); p != nil {
-		a.taken = append(a.taken, p)
-		return p, nil
+	p = rec.TakePlain()
+	if p == nil {
+		if p, err = rec.AppendPayload(record.Alloc(int(rec.Length))[:0]); err != nil {
+			return nil, err
+		}
 	}
-	n := len(a.plain)
-	if cap(a.plain)-n < int(rec.Length) {
-		a.plain = make([]byte, 0, max(int(rec.Length), BytesMax))
-		n = 0
-	}
-	out, err := rec.AppendPayload(a.plain)
-	if err != nil {
-		return nil, err
-	}
-	a.plain = out
-	return out[n:], nil
+	a.taken = append(a.taken, p)
+	return p, nil
 }
 
 func (a *Applier) flush() *failure {

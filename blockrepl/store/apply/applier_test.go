@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -83,7 +84,7 @@ func disks(t *testing.T, v *volume, recs []*record.Record) (*Applier, *Checkpoin
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { img.Close() })
-	ring := &Ring{Budget: NewBudget(1<<30, 1)}
+	ring := &Ring{Budget: NewBudget(1 << 30)}
 	ring.Add(recs, 0)
 	began := time.Now()
 	a, c := New(v, Options{
@@ -136,8 +137,8 @@ func TestApplierReleasesALargeScratchBuffer(t *testing.T) {
 			t.Fatal(err.err)
 		}
 	}
-	if got := cap(a.plain); got > BytesMax {
-		t.Errorf("an idle applier keeps %d MiB", got>>20)
+	if slices.ContainsFunc(a.taken[:cap(a.taken)], func(p []byte) bool { return p != nil }) {
+		t.Error("an idle applier keeps the buffer of a write")
 	}
 }
 

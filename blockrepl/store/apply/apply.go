@@ -2,6 +2,7 @@
 //
 //	Writer        batches to the journal, in order; waits for their fsyncs
 //	StallWatch    notices that the journal hangs, for all volumes at once
+//	Budget        bounds the memory of all rings and appliers of a server
 //	Ring          keeps the newest records in memory, for the applier and the senders
 //	Applier       committed records to the image, neighbours in one call
 //	prefetcher    requests the old blocks that records will need, as they arrive

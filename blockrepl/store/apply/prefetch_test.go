@@ -136,7 +136,7 @@ func onColdDisk(t *testing.T, body func(d *coldDisk)) {
 		})
 		defer snapshots.Close()
 		d.Applier, _ = New(newVolume(t), Options{
-			Image: img, Samples: NewSampler(img, quiet), Ring: &Ring{Budget: NewBudget(1<<30, 1)}, Log: func() *journal.Log { return log }, SnapshotStore: snapshots,
+			Image: img, Samples: NewSampler(img, quiet), Ring: &Ring{Budget: NewBudget(1 << 30)}, Log: func() *journal.Log { return log }, SnapshotStore: snapshots,
 			Clock: func() replica.Time { return 1 }, TookApply: func(time.Duration) {},
 		})
 		var run sync.WaitGroup

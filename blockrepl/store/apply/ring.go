@@ -13,36 +13,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's loop, with every record written to the journal. Does: caches the newest records within a
-// byte budget, or twice that for records not yet applied. Goes to: the applier and the senders, which then rarely read
+// Comes from: the volume's loop, with every record written to the journal. Does: caches the newest records, within the
+// budget of the server (budget.go). Goes to: the applier and the senders, which then rarely read
 // the journal, and client reads, which ask whether any unapplied record overlaps them.
 
-// Budget is the memory that the rings of all volumes share.
-type Budget struct {
-	max   int64
-	share atomic.Int64 // guaranteed bytes per volume
-	used  atomic.Int64
-
-	sumLoads chan struct{} // a semaphore with an entry for each read of checksums in flight; see prefetch.go
-}
-
-// ringShareMin is the minimum share of a volume, in bytes.
-const ringShareMin = 256 << 10
-
-// NewBudget returns a budget of bytesMax for the given number of volumes.
-func NewBudget(bytesMax int64, volumes int) *Budget {
-	b := &Budget{max: bytesMax, sumLoads: make(chan struct{}, sumLoadsMax)}
-	b.Share(volumes)
-	return b
-}
-
-// Share updates the number of volumes that share the budget.
-func (b *Budget) Share(volumes int) {
-	b.share.Store(max(ringShareMin, b.max/int64(max(1, volumes))))
-}
-
-// Used returns the bytes in use.
-func (b *Budget) Used() int64 { return b.used.Load() }
+// slotsLeast is the fewest slots of a ring that has any.
+const slotsLeast = 64
 
 // Ring holds the records first .. first+count-1 of one volume.
 //
@@ -50,16 +26,17 @@ func (b *Budget) Used() int64 { return b.used.Load() }
 // len(slots) is zero or a power of two, and equals len(reach).
 type Ring struct {
 	Budget *Budget
+	listed atomic.Bool  // the budget knows the ring
+	bytes  atomic.Int64 // the cost of all slots; changes only under mu
 
 	mu    sync.RWMutex
-	slots []*record.Record
+	slots []slot
 	reach []record.Extent // the extent that each slot's record affects, so that a search touches little memory
 	head  int
 	count int
 	first record.Seq
-	bytes int64
 
-	applied   record.Seq    // as passed to the last call of Add
+	applied   record.Seq    // the last record that is known to be in the image
 	keepUntil atomic.Uint64 // applied records are evicted early only once the ring has this record number
 	// evictedEarly is about how many records before first the ring would still hold, had it not evicted them early.
 	evictedEarly int64
@@ -69,57 +46,102 @@ type Ring struct {
 // a reader is the archiver, or the link to a copy that lags.
 const lateReaderRecords = 1024
 
-// Add appends consecutive records, and first empties the ring if they leave a gap. It evicts the oldest
-// records to meet the budget, but those above applied only at twice the budget, and never the newest.
-//
-// A large record also evicts all applied records, unless a reader has lately asked for such a record. The next large
-// record then gets a buffer that is still in the processor's cache.
+// slot is a record in a ring.
+type slot struct {
+	rec  *record.Record
+	cost int64 // the bytes that the budget is charged
+}
+
+// Add appends consecutive records, and first empties the ring if they leave a gap. It then has the budget evict old
+// records, from this ring or from others. The newest of recs stays.
 func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 	if len(recs) == 0 {
 		return
 	}
+	r.add(recs, applied)
+	r.Budget.settle(r)
+}
+
+// add is Add without the budget. A large record evicts all applied records, unless a reader has lately asked for such a
+// record. The next large record then gets a buffer that is still in the processor's cache.
+func (r *Ring) add(recs []*record.Record, applied record.Seq) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.applied = applied
 	if r.count > 0 && recs[0].Seq != r.first+record.Seq(r.count) {
 		r.clearLocked()
 	}
+	if r.count == 0 {
+		r.first = recs[0].Seq
+		r.applied = applied // the numbers may have begun anew
+	}
+	r.noteAppliedLocked(applied)
+	var bytes int64
 	for _, rec := range recs {
-		if r.count == 0 {
-			r.first = rec.Seq
-		}
 		if r.count == len(r.slots) {
-			r.growLocked()
+			r.resizeLocked(max(slotsLeast, 2*len(r.slots)))
 		}
 		i := r.slotLocked(r.count)
-		r.slots[i] = rec
+		r.slots[i] = slot{rec, cost(rec) + int64(rec.CachedBytes())}
 		r.reach[i] = reachOf(rec)
 		r.count++
-		r.accountLocked(cost(rec))
+		bytes += r.slots[i].cost
 	}
-	share := r.Budget.share.Load()
-	for r.count > 1 && r.bytes > share && r.Budget.used.Load() > r.Budget.max {
-		if r.first > applied && r.Budget.used.Load() <= 2*r.Budget.max {
+	r.accountLocked(bytes)
+	hasLateReader := uint64(recs[0].Seq) < r.keepUntil.Load()
+	if !hasLateReader && slices.ContainsFunc(recs, (*record.Record).Reusable) {
+		for r.count > 1 && r.first <= r.applied {
+			r.evictedEarly = min(r.evictedEarly+1, r.Budget.max/r.slots[r.head].cost)
+			r.evictLocked()
+		}
+	}
+}
+
+// noteApplied tells the ring that the image has the records through seq.
+func (r *Ring) noteApplied(seq record.Seq) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.noteAppliedLocked(seq)
+}
+
+// noteAppliedLocked also stops charging for the uncompressed payloads of those records, which the applier has taken.
+func (r *Ring) noteAppliedLocked(seq record.Seq) {
+	var freed int64
+	for next := max(r.applied+1, r.first); next <= seq && next < r.first+record.Seq(r.count); next++ {
+		s := &r.slots[r.slotLocked(int(next-r.first))]
+		freed += s.cost - cost(s.rec)
+		s.cost = cost(s.rec)
+	}
+	r.accountLocked(-freed)
+	r.applied = max(r.applied, seq)
+}
+
+// shed evicts the oldest records until the ring has at most share bytes, or all rings have at most total. It keeps the
+// newest keep records, and with onlyApplied those that are not applied.
+func (r *Ring) shed(share, total int64, keep int, onlyApplied bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for r.count > keep && r.bytes.Load() > share && r.Budget.Used() > total {
+		if onlyApplied && r.first > r.applied {
 			break
 		}
 		r.evictedEarly = 0
-		r.evictLocked(applied)
+		r.evictLocked()
 	}
-	hasLateReader := uint64(recs[0].Seq) < r.keepUntil.Load()
-	if !hasLateReader && slices.ContainsFunc(recs, (*record.Record).Reusable) {
-		for r.count > 1 && r.first <= applied {
-			r.evictedEarly = min(r.evictedEarly+1, r.Budget.max/cost(r.slots[r.head]))
-			r.evictLocked(applied)
-		}
+	size := len(r.slots)
+	for size > slotsLeast && r.count < size/4 { // or each volume would keep the slots of its busiest moment
+		size /= 2
+	}
+	if size != len(r.slots) {
+		r.resizeLocked(size)
 	}
 }
 
 // evictLocked drops the oldest record. If that record is applied, the journal and the state machine are done with its
 // bytes, so its buffer is reused once the callers of Get have released it.
-func (r *Ring) evictLocked(applied record.Seq) {
-	rec := r.slots[r.head]
+func (r *Ring) evictLocked() {
+	rec := r.slots[r.head].rec
 	r.dropFirstLocked()
-	if rec.Seq <= applied {
+	if rec.Seq <= r.applied {
 		rec.Retire()
 	}
 }
@@ -131,26 +153,26 @@ func (r *Ring) slotLocked(i int) int { return (r.head + i) & (len(r.slots) - 1) 
 func cost(rec *record.Record) int64 { return int64(cap(rec.Raw)) + 256 }
 
 func (r *Ring) accountLocked(n int64) {
-	r.bytes += n
+	r.bytes.Add(n)
 	r.Budget.used.Add(n)
 }
 
-func (r *Ring) growLocked() {
-	grown := make([]*record.Record, max(64, 2*len(r.slots)))
-	reach := make([]record.Extent, len(grown))
+func (r *Ring) resizeLocked(size int) {
+	slots := make([]slot, size)
+	reach := make([]record.Extent, size)
 	for i := range r.count {
 		old := r.slotLocked(i)
-		grown[i] = r.slots[old]
+		slots[i] = r.slots[old]
 		reach[i] = r.reach[old]
 	}
-	r.slots = grown
+	r.slots = slots
 	r.reach = reach
 	r.head = 0
 }
 
 func (r *Ring) dropFirstLocked() {
-	r.accountLocked(-cost(r.slots[r.head]))
-	r.slots[r.head] = nil
+	r.accountLocked(-r.slots[r.head].cost)
+	r.slots[r.head] = slot{}
 	r.head = r.slotLocked(1)
 	r.count--
 	r.first++
@@ -171,6 +193,7 @@ func (r *Ring) Clear() {
 	r.mu.Lock()
 	r.clearLocked()
 	r.mu.Unlock()
+	r.Budget.forget(r)
 }
 
 // Cut drops the cached records with numbers above last.
@@ -180,8 +203,8 @@ func (r *Ring) Cut(last record.Seq) {
 	for r.count > 0 && r.first+record.Seq(r.count)-1 > last {
 		r.count--
 		i := r.slotLocked(r.count)
-		r.accountLocked(-cost(r.slots[i]))
-		r.slots[i] = nil
+		r.accountLocked(-r.slots[i].cost)
+		r.slots[i] = slot{}
 	}
 }
 
@@ -201,7 +224,7 @@ func (r *Ring) Get(dst []*record.Record, from, to record.Seq, recordsMax int, by
 	last := min(to, r.first+record.Seq(r.count)-1)
 	var n int64
 	for seq, added := from, 0; seq <= last && added < recordsMax; seq, added = seq+1, added+1 {
-		rec := r.slots[r.slotLocked(int(seq-r.first))]
+		rec := r.slots[r.slotLocked(int(seq-r.first))].rec
 		n += int64(len(rec.Raw))
 		if n > bytesMax && added > 0 {
 			break
@@ -210,6 +233,16 @@ func (r *Ring) Get(dst []*record.Record, from, to record.Seq, recordsMax int, by
 		dst = append(dst, rec)
 	}
 	return dst
+}
+
+// header returns the header of record seq, if the ring holds that record.
+func (r *Ring) header(seq record.Seq) (_ record.Header, ok bool) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if seq < r.first || seq >= r.first+record.Seq(r.count) {
+		return record.Header{}, false
+	}
+	return r.slots[r.slotLocked(int(seq-r.first))].rec.Header, true
 }
 
 // within returns the highest number n, up to to, such that the ring holds the records from..n and they together change
@@ -292,6 +325,9 @@ func ReadLog(log *journal.Log, dst []*record.Record, from, to record.Seq, record
 			return errEnough
 		}
 		dst = append(dst, rec)
+		if n >= bytesMax {
+			return errEnough // without reading the next record, which may be as large
+		}
 		return nil
 	})
 	if err != nil && !errors.Is(err, errEnough) {

@@ -28,7 +28,7 @@ func chain(from record.Pos, count, n int) []*record.Record {
 func TestRingHoldsTheNewestRecords(t *testing.T) {
 	all := chain(record.Pos{}, 200, 3000)
 	rapid.Check(t, func(t *rapid.T) {
-		b := NewBudget(400<<10, 1)
+		b := NewBudget(400 << 10)
 		r := Ring{Budget: b}
 		last, applied := 0, 0
 		t.Repeat(map[string]func(*rapid.T){
@@ -39,8 +39,7 @@ func TestRingHoldsTheNewestRecords(t *testing.T) {
 				last += n
 			},
 			"cut": func(t *rapid.T) {
-				last = rapid.IntRange(0, last).Draw(t, "last")
-				applied = min(applied, last)
+				last = rapid.IntRange(applied, last).Draw(t, "last") // applied records are committed, and never cut
 				r.Cut(record.Seq(last))
 			},
 			"clear": func(*rapid.T) { r.Clear() },
@@ -60,9 +59,12 @@ func TestRingHoldsTheNewestRecords(t *testing.T) {
 				var bytes int64
 				for _, rec := range r.Get(nil, r.first, record.Seq(last), len(all), 1<<30) {
 					bytes += cost(rec)
+					if rec.Seq > r.applied {
+						bytes += int64(rec.CachedBytes())
+					}
 				}
-				if bytes != r.bytes || b.used.Load() != bytes {
-					t.Fatalf("accounted %d and %d bytes, held are %d", r.bytes, b.used.Load(), bytes)
+				if bytes != r.bytes.Load() || b.used.Load() != bytes {
+					t.Fatalf("accounted %d and %d bytes, held are %d", r.bytes.Load(), b.used.Load(), bytes)
 				}
 				if bytes > 400<<10 && r.first <= record.Seq(applied) || bytes > 800<<10 && r.count > 1 {
 					t.Fatalf("%d bytes are held from %d on, the budget is %d, applied is %d", bytes, r.first, 400<<10, applied)
@@ -76,7 +78,7 @@ func TestRingHoldsTheNewestRecords(t *testing.T) {
 func TestRingKnowsWhichBytesItsRecordsSpare(t *testing.T) {
 	kinds := []record.Kind{record.KindWrite, record.KindZero, record.KindTrim, record.KindResize, record.KindMark, record.KindEpoch, record.KindMembers}
 	rapid.Check(t, func(t *rapid.T) {
-		r := Ring{Budget: NewBudget(1, 1)}
+		r := Ring{Budget: NewBudget(128 << 10)}
 		var all []*record.Record
 		extent := func(t *rapid.T) record.Extent {
 			lo := rapid.Int64Range(0, 40).Draw(t, "lo")
@@ -139,7 +141,7 @@ func watchBuffer(rec *record.Record) (freed func() bool) {
 func TestLargeBufferIsReusedAfterItsLastReader(t *testing.T) {
 	recs := largeChain(2)
 	freed := watchBuffer(recs[0])
-	r := Ring{Budget: NewBudget(32<<20, 1)}
+	r := Ring{Budget: NewBudget(32 << 20)}
 	r.Add(recs[:1], 0)
 	applier := r.Get(nil, 1, 1, 1, 1)
 	link := r.Get(nil, 1, 1, 1, 1)
@@ -158,7 +160,7 @@ func TestLargeBufferIsReusedAfterItsLastReader(t *testing.T) {
 func TestBufferOfAnUnappliedRecordIsNeverReused(t *testing.T) {
 	recs := largeChain(8)
 	freed := watchBuffer(recs[0])
-	r := Ring{Budget: NewBudget(record.ReuseMin, 1)}
+	r := Ring{Budget: NewBudget(record.ReuseMin)}
 	r.Add(recs, 0)
 	if r.Has(1) || freed() {
 		t.Errorf("beyond twice the budget: in the ring %v, freed %v; want neither", r.Has(1), freed())
@@ -167,7 +169,7 @@ func TestBufferOfAnUnappliedRecordIsNeverReused(t *testing.T) {
 
 func TestRingKeepsAppliedRecordsForALateReader(t *testing.T) {
 	recs := largeChain(4)
-	r := Ring{Budget: NewBudget(32<<20, 1)}
+	r := Ring{Budget: NewBudget(32 << 20)}
 	r.Add(recs[:1], 0)
 	r.Add(recs[1:2], 1)
 	r.Get(nil, 1, 1, 1, 1)
@@ -187,7 +189,7 @@ func (r *Ring) Has(seq record.Seq) bool {
 // A copy that was a few large records behind was slowed down like one that catches up after an absence.
 func TestRecordsThatWereEvictedEarlyStayRecentWithinTheBudget(t *testing.T) {
 	recs := largeChain(10)
-	r := Ring{Budget: NewBudget(4*cost(recs[0]), 1)}
+	r := Ring{Budget: NewBudget(4 * cost(recs[0]))}
 	for i := range recs {
 		r.Add(recs[i:i+1], record.Seq(i))
 	}

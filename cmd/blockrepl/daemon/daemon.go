@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/front/clusterops"
@@ -356,7 +357,7 @@ func newNBDServer(cfg *config.Config, e *exports, r *reloader, log *slog.Logger)
 	limits := cfg.Limits.Capacity()
 	return nbd.NewServer(nbd.Options{
 		Exports: e, Logger: log, TLSMode: mode, TLS: r.keys.now().clients.NBDTLS(),
-		Limits: nbd.Limits{MaxClients: limits.Connections, MaxHandshakes: limits.Handshakes},
+		Limits: nbd.Limits{MaxClients: limits.Connections, MaxHandshakes: limits.Handshakes, MaxBytes: memory.Requests},
 	})
 }
 
