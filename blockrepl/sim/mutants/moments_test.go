@@ -28,6 +28,6 @@ var openMoments = area{"cmd/blockrepl/daemon", []mutation{
 		{"t.Number = cmp.Or(t.Number, number)", "t.Number = cmp.Or(t.Number)"},
 	}},
 	{"admit a client that reconnects by a snapshot's name", test("TestClientThatReconnectsOpensAnEarlierMomentOnlyByAFixedName"), edits{
-		{"if !mayBeReused && !moves {", "if !moves {"},
+		{"mayBeReused := client.ValidSnapshot(want.At) &&", "mayBeReused := false &&"},
 	}},
 }}

@@ -14,10 +14,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/access"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
-	"github.com/blockrepl/blockrepl/blockrepl/operation"
 	"github.com/blockrepl/blockrepl/blockrepl/plugs"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // apis maps each running server to its API. Tests poll the status, and an API is expensive to build.
@@ -101,11 +101,21 @@ func convert(from, into any) error {
 	return dec.Decode(into)
 }
 
-var setStep = operation.RefTo[client.SetRequest, client.SetReport]("volume set")
-
-// SetUnchecked sets options as a server's own job does, which may keep fewer records than a client can ask for.
+// SetUnchecked sets options as a server's own job does, which may keep fewer records than a client can ask for. It tries
+// this server, and then the others.
 func (a API) SetUnchecked(ctx context.Context, volume string, q client.SetRequest) (client.SetReport, error) {
-	return operation.Call(AsRoot(ctx), a.Host(), setStep, operation.At{Volume: volume}, q)
+	s := a.Host().Server
+	route := server.SetRoute.On(volume, record.VolumeID{})
+	report, err := route.Command(ctx, s.Relay, s.ID(), q)
+	for _, id := range s.Others() {
+		if err == nil || client.OutcomeOf(err) != client.OutcomeRefused {
+			break
+		}
+		if other, failure := route.Command(ctx, s.Relay, id, q); failure == nil || client.OutcomeOf(failure) != client.OutcomeRefused {
+			report, err = other, failure
+		}
+	}
+	return report, err
 }
 
 // Ask sends a request to a server's admin handler and decodes the answer.
