@@ -69,6 +69,7 @@ type Options struct {
 	// that the peer is down. It grows with the delays of each link. 0 means PeerTimeout.
 	Silence   time.Duration
 	IOTimeout time.Duration // how long a client's request may wait; 0: DefaultIOTimeout
+	CopyRate  int64         // bytes a second of background copies that this server sends; 0: no limit
 	RingBytes int64         // memory for recent records of all volumes; 0: 32 MiB
 
 	TLS      *tls.Config // between servers, mutual; nil: plain TCP

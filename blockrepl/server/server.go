@@ -108,6 +108,7 @@ func NewServer(o Options) (*Server, error) {
 		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep, QuiescentSweeps: o.QuiescentSweeps,
 		TinyVolumes: o.TinyVolumes,
 	}, s.Relay)
+	s.host.Pacer.Cap(o.CopyRate)
 	s.uploader = uploader.NewService(o.Archive)
 	s.host.NewTailer = s.uploader.NewTailer
 	s.host.Ring = apply.NewBudget(o.RingBytes)
@@ -363,6 +364,6 @@ func (s *Server) newLinks() *peer.Links {
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger, Upgraded: s.directory.Upgraded,
 		Admit: s.opt.AdmitPeer, Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.onUnknownVolume,
 		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck(); s.audit.LinkUp() },
-		Volumes: s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
+		CopyDelay: s.host.Pacer.Reserve, Volumes: s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
 	})
 }

@@ -64,7 +64,7 @@ func (n *node) route(to int8, a *wire.Append, end record.Seq) (wire.Message, rec
 		}
 	}
 	if n.router == nil {
-		n.router = &detour.Router{PatienceMax: detour.PatienceFor(n.timeout)}
+		n.router = &detour.Router{PatienceMax: detour.PatienceFor(n.timeout), Relays: new(detour.Relays)}
 	}
 	return n.router.Route(time.Duration(n.s.now), detour.Frame{To: serverIDs[to], Append: a, End: end}, links)
 }
@@ -147,7 +147,8 @@ func (n *node) expireDetours(l *link) {
 	}
 }
 
-// asksInVain reports whether end k would request records that are on their way through a relay.
+// asksInVain reports whether end k would request records that are on their way through a relay. It stands for the
+// notices that package peer posts meanwhile.
 func (l *link) asksInVain(k int, msg wire.Message) bool {
 	q, ok := msg.(*wire.Request)
 	awaited := l.mergers[k].Awaited()

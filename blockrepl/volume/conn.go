@@ -121,6 +121,7 @@ type Conn struct {
 
 	reads, writes         atomic.Uint64
 	firstWrite, lastWrite atomic.Int64  // replica.Time; 0: none
+	answeredAt            atomic.Int64  // replica.Time of the last change that succeeded
 	stamped               atomic.Uint64 // the round of the loop for which lastWrite was last set; see arrival
 	habit                 record.Habit  // skips compression while this client's data does not compress
 	packing               packing

@@ -19,7 +19,7 @@ import (
 //
 // Operations are bounded by opsBytesMax, reads by readsMax and peer messages by memory.Received. Beyond these bounds the
 // sender blocks or drops. Each disk goroutine posts only the highest number that it has completed. The other events are
-// few for each link, client or command, or one for each heartbeat period of a jammed link.
+// few for each link, client or command, or one for each heartbeat period of a full link.
 type inbox struct {
 	wake     chan struct{} // capacity 1: something was posted
 	received *memory.Meter // the peers' messages of all volumes, from receive until the loop is done with them

@@ -154,6 +154,9 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 		}
 	}
 	v.rep.Step(now, ev, &v.eff)
+	if _, turn := ev.(replica.Room); turn {
+		v.host.Links.EndTurn(&v.writes)
+	}
 	if inspect := v.host.AfterStep; inspect != nil {
 		inspect(v.rep)
 	}
@@ -236,6 +239,9 @@ func (v *Volume) carryOut(e *replica.Effects) {
 		v.host.Links.Send(m.To, m.Session, v.tag, m.Msg)
 	}
 	v.stream(e.Streams) // the early ones again, because a link stops at a record that is neither in the ring nor in the journal
+	if e.Turn != nil {
+		v.host.Links.AwaitTurn(&v.writes, e.Turn.Bytes, e.Turn.To)
+	}
 	if e.Apply != 0 {
 		v.Applier.To(e.Apply)
 	}
@@ -418,6 +424,7 @@ func (cs *clients) complete(done replica.Completion) {
 	if err, ok := cs.errno(done.Err); ok {
 		if err == nil && o.Fence == 0 {
 			cs.v.times.Answered(timedAs[o.kind], o.cost-opCost, cs.v.roundAt.Sub(o.at))
+			o.conn.answeredAt.Store(int64(cs.v.roundAt))
 		}
 		cs.finish(o, err)
 	} else {

@@ -57,9 +57,9 @@ func (l peerAdapter) InSync() []roster.Server {
 	return nil
 }
 
-// Post spares a quiescent volume the news of a jam, since it has no timeout to stop, and a server may have thousands.
+// Post spares a quiescent volume the event Arriving, since it has no timeout to restart, and a server may have thousands.
 func (l peerAdapter) Post(ev replica.Event) {
-	if _, jam := ev.(replica.Jammed); !jam || l.v.awake.Load() {
+	if _, arriving := ev.(replica.Arriving); !arriving || l.v.awake.Load() {
 		l.v.in.post(ev)
 	}
 }

@@ -46,13 +46,14 @@ func (v *Volume) runSweep(ctx context.Context) {
 	}
 }
 
-// sweep closes connections whose oldest change has exceeded the I/O timeout, so that their clients try another server.
+// sweep closes connections that have had no change answered for the I/O timeout, so that their clients try another server.
+// A long queue that moves is no reason for that.
 // Reads time out by themselves (conn_read.go), so sweep only discards the waiting reads of closed connections.
 func (cs *clients) sweep(now replica.Time) {
 	limit := cs.v.host.IOTimeout
 	late := map[*Conn]replica.Time{}
 	for _, c := range cs.list() {
-		if at, ok := c.oldest(); ok && now.Sub(at) > limit {
+		if at, ok := c.oldest(); ok && now.Sub(max(at, replica.Time(c.answeredAt.Load()))) > limit {
 			late[c] = at
 		}
 	}

@@ -159,6 +159,10 @@ func (v *Volume) submitResync(o *replica.ResyncTask) {
 		AskChanges: func(ctx context.Context, q resync.ChangeQuery) (resync.ChangePage, error) {
 			return v.askChanges(ctx, o.To, q)
 		},
+		Expects: func() bool {
+			l := v.host.Links.To(o.To)
+			return l != nil && l.Expects(v.tag)
+		},
 		Helpers: v.helpers(o.To),
 		Record:  v.changes,
 		Report:  func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
@@ -183,7 +187,11 @@ func (v *Volume) submitResync(o *replica.ResyncTask) {
 func (v *Volume) helpers(master record.ServerID) (list []resync.Helper) {
 	for _, m := range v.rep.Roster().InSync {
 		if l := v.host.Links.To(m.ID); l != nil && m.ID != master {
-			list = append(list, resync.Helper{Ask: func(q *wire.HashQuery) { l.Send(v.tag, q) }, AskBlocks: func(q *wire.BlockQuery) { l.Send(v.tag, q) }})
+			list = append(list, resync.Helper{
+				Ask:       func(q *wire.HashQuery) { l.Send(v.tag, q) },
+				AskBlocks: func(q *wire.BlockQuery) { l.Send(v.tag, q) },
+				Expects:   func() bool { return l.Expects(v.tag) },
+			})
 		}
 	}
 	return list

@@ -23,6 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
+	"github.com/blockrepl/blockrepl/blockrepl/link/window"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
@@ -73,6 +74,7 @@ type Volume struct {
 	clients      clients
 	in           *inbox
 	rep          *replica.Replica // the state machine; owned by the loop
+	writes       window.Sender    // the place of its writes in the windows of the links
 	published    published        // a copy of its state, for other goroutines
 	ring         apply.Ring       // the newest records, in memory
 	writer       *apply.Writer
@@ -216,6 +218,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	cfg := replica.Config{
 		Self: h.ID, Incarnation: h.Data.Identity.Incarnation, PeerTimeout: h.PeerTimeout,
 		First: opt.Servers[0], Absent: opt.Absent, Born: opt.Born, Staged: opt.Staged, OpBase: h.Rand() >> 16, Linger: applyLinger, QuiesceAfter: quiesceTimeouts * h.PeerTimeout, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,
+		Admit: func(n int64, to []record.ServerID) bool { return h.Links.Admit(&v.writes, n, to) },
 		Create: wire.State{
 			Roster: roster.Roster{
 				Members: opt.members(),
@@ -229,6 +232,7 @@ func (v *Volume) assemble(saved saved.Start) {
 		cfg.Outside, cfg.Await = h.JudgeSection(opt)
 	}
 	v.clients.init(v)
+	v.writes.Tag, v.writes.Wake = v.tag, func() { v.in.post(replica.Room{}) }
 	v.rep = replica.New(cfg, saved, h.Clock())
 	v.reporter.story = events.NewStory(h.ID, &saved.Hard.State)
 	v.Scrubber = v.newScrubber()

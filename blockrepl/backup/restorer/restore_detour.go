@@ -19,7 +19,7 @@ import (
 // detourStep's answer lists the servers that have applied the batch. Its request is little-endian:
 //
 //	u8 count, that many [8] server ids; i64 nanoseconds that bytes wait for the sender's link; the batch
-var detourStep = relay.Route[relay.Bytes, []record.ServerID]{Path: "/v1/volumes/{name}/restore-detour"}
+var detourStep = relay.Route[relay.Bytes, []record.ServerID]{Path: "/v1/volumes/{name}/restore-detour", Bulk: true}
 
 // detourTimeouts bounds a detour, as a multiple of the peer timeout. Later batches wait for it, so it must end well
 // before their calls do.

@@ -53,7 +53,7 @@ type beginRequest struct {
 var (
 	progressStep = relay.Route[relay.None, staging.Progress]{Path: "/v1/volumes/{name}/restore-progress"}
 	beginStep    = relay.Route[beginRequest, relay.None]{Path: "/v1/volumes/{name}/restore-begin"}
-	batchStep    = relay.Route[relay.Bytes, relay.None]{Path: "/v1/volumes/{name}/restore-batch-1"}
+	batchStep    = relay.Route[relay.Bytes, relay.None]{Path: "/v1/volumes/{name}/restore-batch-1", Bulk: true}
 )
 
 func (s *Service) serveProgress(ctx context.Context, v *volume.Volume, _ relay.None) (staging.Progress, error) {

@@ -164,9 +164,19 @@ var (
 )
 
 func (rate) parse(text string) (any, string, error) {
+	n, doubt, err := ParseRate(text)
+	if err != nil {
+		return nil, "", err
+	}
+	return n, doubt, nil
+}
+
+// ParseRate parses a limit of bytes per second, which is 0 if it is off. If the text may also mean bits, doubt says how it was
+// read.
+func ParseRate(text string) (bytes int64, doubt string, err error) {
 	amount := perSecond.ReplaceAllString(text, "")
 	if parse.MeansOff(amount) || parse.MeansEndless(amount) {
-		return int64(0), "", nil
+		return 0, "", nil
 	}
 	divisor := int64(1)
 	if m := inBits.FindStringSubmatch(amount); m != nil {
@@ -176,7 +186,7 @@ func (rate) parse(text string) (any, string, error) {
 	n, err := units.ParseSize(strings.TrimSuffix(amount, "ps"))
 	n /= divisor
 	if err != nil || n != 0 && n < bandwidthMin || n > bandwidthMax {
-		return nil, "", fmt.Errorf("want a size per second from %s to %s, such as 100MiB, or off", units.Exact(bandwidthMin), units.Exact(bandwidthMax))
+		return 0, "", fmt.Errorf("want a size per second from %s to %s, such as 100MiB, or off", units.Exact(bandwidthMin), units.Exact(bandwidthMax))
 	}
 	if perhapsBits.MatchString(amount) {
 		return n, fmt.Sprintf("%sB/s (%s/s), in bytes; for bits type %sit", strings.TrimSuffix(amount, "b"), units.Bytes(n), strings.ReplaceAll(amount, " ", "")), nil

@@ -27,6 +27,8 @@ type CatchUp struct {
 type stream struct {
 	gate   *Gate
 	frames []frame // in flight, ascending; at most framesMax
+	booked bool    // the next frame has its share of the cap, from the time due on
+	due    time.Duration
 }
 
 type frame struct {
@@ -65,12 +67,19 @@ func (c *CatchUp) Delay(to record.ServerID, rank Rank, first record.Seq, n int64
 	for len(s.frames) == framesMax || len(s.frames) > 0 && s.frames[len(s.frames)-1].first >= first {
 		c.endOldestLocked(s)
 	}
+	if !s.booked {
+		s.booked, s.due = true, c.v.s.clock()+c.v.s.Reserve(n)
+	}
+	if early := s.due - c.v.s.clock(); early > 0 {
+		return early
+	}
 	s.gate.SetRank(rank)
 	s.gate.mu.Lock()
 	pass, wait := s.gate.tryLocked(n)
 	s.gate.mu.Unlock()
 	switch {
 	case wait == 0:
+		s.booked = false
 		s.frames = append(s.frames, frame{first, pass})
 		c.inFlight.Add(1)
 	case len(s.frames) > 0:

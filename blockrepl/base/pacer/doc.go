@@ -3,7 +3,7 @@
 //
 // All volumes of a server share its links, its journal and its processors, and each of those is a queue. A lone small
 // write waits behind everything that is in flight. So this package bounds the work where it enters, at a Gate, and
-// the queues stay short on every server that the work passes. It knows no rate in bytes per second: it measures how
+// the queues stay short on every server that the work passes. It needs no rate in bytes per second: it measures how
 // long work takes, and adds pauses in proportion.
 //
 // Each server sees the writes of all its volumes in its journal, wherever their clients and masters are, and counts
@@ -35,6 +35,8 @@
 //
 // Copiers of one rank share that time. Together they never get less than a sixteenth of it. No copier waits for
 // another's progress, so a hung disk or peer stops only the copier that uses it.
+//
+// The operator may also cap the rate at which the server sends their data (cap.go).
 //
 // crowd.go, time_slices.go, duty.go and demand.go decide, and are pure. server.go, gate.go and catchup.go add the clock,
 // the locks and the waiting. The package starts no goroutine.

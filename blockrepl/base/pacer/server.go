@@ -13,8 +13,11 @@ type Server struct {
 	clock func() time.Duration
 	reads atomic.Int64 // client reads that are not yet counted in crowd
 
-	mu    sync.Mutex // guards crowd, Gate.load, and each Volume's reportAt and heard; lock order: after Gate.mu
-	crowd crowd
+	capRate int64 // see Cap
+
+	mu          sync.Mutex // guards crowd, bookedUntil, Gate.load, and each Volume's reportAt and heard; lock order: after Gate.mu
+	crowd       crowd
+	bookedUntil time.Duration // when the bytes that Reserve has booked will have been sent
 }
 
 // NewServer returns a Server. The clock must be monotonic.

@@ -33,6 +33,7 @@ var (
 	BrokenLink          = define(Description{Kind: "link-broken", Severity: client.SeverityNotice})
 	UnfinishedUpgrade   = define(Description{Kind: "upgrade-unfinished", Severity: client.SeverityHint})
 	WrongClock          = define(Description{Kind: "clock-wrong", Severity: client.SeverityNotice})
+	FullLink            = define(Description{Kind: "link-full", Severity: client.SeverityHint})
 	ShortOfCPU          = define(Description{Kind: "cpu-short", Severity: client.SeverityHint})
 	UnusableDisk        = define(Description{Kind: "disk-unusable", Severity: client.SeverityNotice})
 	FullDisk            = define(Description{Kind: "disk-full", Severity: client.SeverityNotice})

@@ -82,11 +82,17 @@ func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 			return true
 		}
 		r.push(rec)
-		c.tailProgressAt = r.now
-		c.tailRequestAt = r.now.Add(r.cfg.PeerTimeout / 4)
-		c.deadline = max(c.deadline, r.now.Add(r.cfg.PeerTimeout))
+		r.tailMoves()
 	}
 	return true
+}
+
+// tailMoves notes that the records for this candidate are arriving, so that it neither asks again nor gives up.
+func (r *Replica) tailMoves() {
+	c := r.candidate
+	c.tailProgressAt = r.now
+	c.tailRequestAt = r.now.Add(r.cfg.PeerTimeout / queuedParts)
+	c.deadline = max(c.deadline, r.now.Add(r.cfg.PeerTimeout))
 }
 
 // sendTail sends the end of this journal to the candidate that holds our promise. The promise guarantees that

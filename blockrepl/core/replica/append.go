@@ -96,11 +96,14 @@ func (r *Replica) recordMismatch(rec *record.Record) health.Reason {
 }
 
 // askMissing asks the master for the records between the end of our journal and the lowest record that came early. It
-// repeats the request after requestAgain.
+// repeats the request after requestAgain, unless the master has queued those records.
 func (r *Replica) askMissing(p *peer) {
 	first, ok := r.slave.window.First()
 	if !ok {
 		r.slave.requested = 0
+		return
+	}
+	if r.expectsNext(p) {
 		return
 	}
 	if r.slave.requested >= first-1 && r.now < r.slave.requestAgainAt {
@@ -191,17 +194,17 @@ func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
 	r.askLostEnd(p, h.Last)
 }
 
-// askLostEnd asks the master for the records through last, if none has arrived between two heartbeats. Heartbeats that
-// have waited behind data arrive together, and count as one.
+// askLostEnd asks the master for the records through last, if none has arrived between two heartbeats, and the master has not
+// queued them. Heartbeats that arrive together count as one.
 func (r *Replica) askLostEnd(p *peer, last record.Seq) {
 	s := &r.slave
 	switch {
-	case last <= r.last.Seq:
+	case last <= r.last.Seq, r.expectsNext(p):
 		s.stalledSince = 0
 	case s.stalledSince == 0 || s.stalledAt != r.last.Seq:
 		s.stalledSince = r.now
 		s.stalledAt = r.last.Seq
-	case r.now.Sub(s.stalledSince) >= r.cfg.PeerTimeout/8 && s.window.Empty() && !s.full:
+	case r.now.Sub(s.stalledSince) >= r.cfg.PeerTimeout/4 && s.window.Empty() && !s.full:
 		s.stalledSince = r.now
 		r.count("requests_sent", 1)
 		r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: last})

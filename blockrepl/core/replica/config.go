@@ -52,6 +52,9 @@ type Config struct {
 	// resyncs. It then reports which servers have the snapshots, in the events Carried and Spare, and answers a Lookup
 	// that has Borrow set (snapshots.go).
 	KeepsSnapshots bool
+	// Admit reserves room for a write of n bytes in the links to these servers, or returns false. The master then asks for
+	// a Turn. Admit must not block, or keep the slice. If it is nil, the links admit everything.
+	Admit func(n int64, to []record.ServerID) bool
 	// OpBase is a random base for operation IDs, so that they cannot collide with those of an earlier run.
 	OpBase uint64
 	// Say renders a reason for messages and the saved state. It must be pure and return "" for the zero

@@ -18,6 +18,8 @@ type Effects struct {
 	Stores  []saved.Store
 	Sends   []Send
 	Streams []Stream
+	// Turn is not nil if writes wait for room in the links.
+	Turn *Turn
 	// Apply is the number of the last record that the shell may write to the image, in order. Zero means no change. The
 	// records through Apply are durable here and committed.
 	Apply record.Seq

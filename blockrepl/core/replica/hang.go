@@ -51,10 +51,16 @@ func (r *Replica) wouldBlockWrites(p *peer) bool {
 // hangs returns how long a connected, awaited peer has been behind without making anything durable, or 0 if
 // that is within peer_timeout.
 func (r *Replica) hangs(p *peer) time.Duration {
-	if !r.blocksWrites(p) {
+	if !r.blocksWrites(p) || r.answersLate(p) {
 		return 0
 	}
 	return r.overdue(p.last())
+}
+
+// answersLate reports whether all that the master has heard from a slave is older than the slave's wait, because the network
+// delays it. That says nothing about the slave's disk.
+func (r *Replica) answersLate(p *peer) bool {
+	return p.joined && p.stalledSince == 0 && p.answeredBeat < p.progressAt.Add(r.cfg.PeerTimeout/2)
 }
 
 // last returns when the peer last made progress. Reconnecting does not count: some network paths pass small

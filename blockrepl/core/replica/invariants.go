@@ -70,7 +70,7 @@ func (r *Replica) checkTimes(c *checker) {
 		latest = max(latest, m.since, m.proposedAt, m.beatAt, m.freeze.since)
 	}
 	for _, p := range r.peers {
-		latest = max(latest, p.lastHeard, p.excusedTo, p.since, p.promisedAt, p.progressAt, p.statusAt, p.declinedAt, p.failedMatch.failedAt)
+		latest = max(latest, p.lastHeard, p.since, p.promisedAt, p.progressAt, p.statusAt, p.declinedAt, p.failedMatch.failedAt)
 	}
 	c.that(latest <= r.now, "no time of a past event may be later than now")
 }

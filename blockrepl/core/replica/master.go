@@ -67,6 +67,7 @@ type master struct {
 	snapshots writers.Recent
 	pace      pace.Meter
 	throttle  pace.Throttle
+	linkWait  linkWait
 
 	fullSince      Time // when this server ran out of space; 0: it has space
 	offeredAt      Time // when the last search for a successor with space began
@@ -169,7 +170,7 @@ func (r *Replica) cancelHandover() {
 // during this mastership. Earlier silence does not count, because a candidate sends no heartbeats and may have waited
 // long.
 func (r *Replica) silent(p *peer) bool {
-	return r.mute(p) || r.now.Sub(max(p.silentSince(), r.master.since)) > r.cfg.PeerTimeout
+	return r.mute(p) || r.now.Sub(max(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
 }
 
 // onStatusAsMaster handles a peer's status message on the master. It joins the peer, unless the message ends this

@@ -30,7 +30,6 @@ type peer struct {
 	role        roster.Role
 	incarnation record.Incarnation // as last announced
 	lastHeard   Time
-	excusedTo   Time // its silence until then does not count, because its link was jammed
 	mutedAt     Time // when its link reported silence; 0: the peer was heard since
 	lastRefusal Time // rate-limits the status messages that fence an old master
 	// remembered is the peer's journal position as we remembered it when the link opened, or zero. Status messages are
@@ -85,6 +84,10 @@ type linkState struct {
 	// borrows is set if the peer follows from before the start of our journal, so that it gets the older records from
 	// other servers through us. borrowFailed is set if no other server had those records.
 	borrows, borrowFailed bool
+
+	// queuedNext is Next of the link's last Queued event, which holds until queuedUntil.
+	queuedNext  record.Seq
+	queuedUntil Time
 
 	statusAt Time // when statusMessage arrived
 	// emptied is set if the peer's status message says that it never had the volume, although our roster has it in
@@ -379,7 +382,6 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 	p.failed = m.Failed
 	if m.Failed {
 		p.lastHeard = r.now.Add(-r.cfg.PeerTimeout - time.Nanosecond)
-		p.excusedTo = 0
 	}
 	if m.Restart && r.role() == wire.RoleMaster {
 		r.excludeIfAbsent(p, false) // no need to wait for peer_timeout

@@ -48,7 +48,7 @@ func isRoutine(ev Event) bool {
 		return !ev.Read
 	case Received:
 		return isBeat(ev.Msg)
-	case Shed, Jammed: // repeated for as long as a disk is short, or a link is jammed
+	case Shed, Arriving: // repeated for as long as a disk is short, or a link is late
 		return true
 	}
 	return false

@@ -33,7 +33,9 @@ import (
 //	ended a b                 b finds that nobody listens at a's address any more
 //	restful a b               they rest after 4 s; before the start
 //	silent a b, heard a b     b's link has carried nothing of a for half a second; it does again
-//	jammed a b 3s             so much time passes, and both hear that the link between them is jammed
+//	queued a b 3s             so much time passes, while a's link tells b that its next record is queued
+//	arriving a b 3s           likewise, while b's link brings bytes of a, but no heartbeat
+//	narrow a, widen a         a's links admit no write; they admit all again
 //	resting                   the servers that need no tick
 //	sleep a, wake a           nothing runs there, its links stay
 //	cut a b, link a b         the link between two servers
@@ -258,18 +260,26 @@ func (s *script) command(line string) {
 			ev.For = time.Second / 2
 		}
 		s.node(arg(1)).step(ev)
-	case "jammed":
+	case "queued", "arriving":
 		d, err := time.ParseDuration(arg(2))
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		const period = 125 * time.Millisecond
-		a, b := s.node(arg(0)), s.node(arg(1))
+		const period = 250 * time.Millisecond
+		from, to := s.node(arg(0)), s.node(arg(1))
 		for range d / period {
+			if words[0] == "queued" {
+				to.step(Queued{Peer: from.id, Session: to.links[from.id], Next: to.r.last.Seq + 1})
+			} else {
+				to.step(Arriving{Peer: from.id, Session: to.links[from.id], For: period})
+			}
 			s.c.pass(period)
-			a.step(Jammed{Peer: b.id, Session: a.links[b.id], For: period})
-			b.step(Jammed{Peer: a.id, Session: b.links[a.id], For: period})
 		}
+	case "narrow":
+		s.node(arg(0)).r.cfg.Admit = func(int64, []record.ServerID) bool { return false }
+	case "widen":
+		s.node(arg(0)).r.cfg.Admit = nil
+		s.node(arg(0)).step(Room{})
 	case "resting":
 		s.quiescent()
 	case "forge":

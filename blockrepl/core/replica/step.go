@@ -78,6 +78,8 @@ func (r *Replica) received(ev Received) {
 		r.onReadIndexOK(p, m)
 	case *wire.Request:
 		r.onRequest(p, m)
+	case *wire.Waiting:
+		r.onWaiting(p, m)
 	case *wire.Refuse:
 		r.onRefuse(p, m)
 	case *wire.Zeroes:
@@ -140,6 +142,7 @@ func (r *Replica) advanceMaster() {
 	r.beginServing()
 	r.advanceFreeze()
 	r.numberThrottled()
+	r.askForTurn()
 	r.stream()
 	r.master.pace.Numbered(r.last.Seq, r.commit, time.Duration(r.now))
 	r.sendCommit()

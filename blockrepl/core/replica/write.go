@@ -99,7 +99,7 @@ func (r *Replica) order(op *Op) {
 			r.completeNoOp(op, r.commit)
 			return
 		}
-		if r.hasSpace(rec) && !r.overtakes(rec) {
+		if !r.waitsForLinks(rec) && r.hasSpace(rec) && !r.overtakes(rec) && r.linksAdmit(rec) {
 			if rec.Origin == r.cfg.Self {
 				r.underWay[keyOf(rec)] = op
 			}
@@ -146,11 +146,13 @@ func (r *Replica) overtakes(rec *record.Record) bool {
 	})
 }
 
-// numberPending retries the queued changes. While space is short it does so only when the queue's length has
-// changed.
+// numberPending retries the queued changes.
 func (r *Replica) numberPending() {
 	held := r.pending
-	if len(held) == 0 || !r.numbering() || len(held) == r.master.pendingChecked && !r.lackingSpace(0).IsZero() {
+	switch {
+	case len(held) == 0, !r.numbering(), r.master.linkWait.waits:
+		return
+	case len(held) == r.master.pendingChecked && !r.lackingSpace(0).IsZero(): // the same changes would wait for space again
 		return
 	}
 	r.pending = nil
@@ -226,7 +228,7 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 // counts from the start of this mastership: it may be alive and serving the holder.
 func (r *Replica) away(id record.ServerID) bool {
 	p := r.peer(id)
-	return p != nil && r.now.Sub(cmp.Or(p.silentSince(), r.master.since)) > r.cfg.PeerTimeout
+	return p != nil && r.now.Sub(cmp.Or(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
 }
 
 // awaitMaster queues a change until there is a master that can number it.

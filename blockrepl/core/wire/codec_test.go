@@ -37,7 +37,7 @@ func TestEveryMessageRoundTrips(t *testing.T) {
 
 func TestEveryTypeHasItsOwnMessage(t *testing.T) {
 	ts := allTypes()
-	if got, want := len(ts), int(TypePacked)-1; got != want { // type 34 is no longer used
+	if got, want := len(ts), int(TypeWaiting)-1; got != want { // type 34 is no longer used
 		t.Errorf("%d types are known, want %d", got, want)
 	}
 	for _, typ := range ts {

@@ -43,6 +43,9 @@
 // in messages with records, which take up the rest of the body. Records carry their own sums (package
 // record), so the frame does not sum them again.
 //
+// A frame of type 255 is a piece. Its tag, head and sum are zero, and its body is the next part of one ordinary frame. The
+// first piece has at least that frame's header. Whole frames may lie between two pieces, and are delivered first.
+//
 // # Body
 //
 // The body is the fields of the message in order, without padding. These are the building blocks:
@@ -126,6 +129,8 @@
 //	44 Missed         epoch, server to, u64 first
 //	45 Jammed         i64 every
 //	46 Packed         u32 length, blob data: the body of an Append, compressed with zstd
+//	47 Queued         enum data, u64 next
+//	48 Waiting        epoch
 //
 // Greeting is the released name of [StatusMessage], and Rest is the released name of [Quiesce].
 //

@@ -59,6 +59,9 @@ func (f *filler) value(name string, v reflect.Value, t Type) {
 	case *Role:
 		*p = Role(f.n(name, int(RoleFailed)+1))
 		return
+	case *Data:
+		*p = Data(f.n(name, int(DataCopy)+1))
+		return
 	case *Code:
 		*p = Code(f.n(name, int(CodeRange)+1))
 		return

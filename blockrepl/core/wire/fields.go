@@ -405,3 +405,10 @@ func (m *Packed) fields(c *coder) {
 	c.u32("length", &m.Length)
 	c.blob("data", &m.Data)
 }
+
+func (m *Queued) fields(c *coder) {
+	c.enum("data", (*uint8)(&m.Data), uint8(DataCopy))
+	c.seq("next", &m.Next)
+}
+
+func (m *Waiting) fields(c *coder) { c.epoch("epoch", &m.Epoch) }

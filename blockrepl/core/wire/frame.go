@@ -59,7 +59,7 @@ func (h *header) parse(b []byte) error {
 	switch {
 	case b[5] != 0 || b[6] != 0 || b[7] != 0:
 		return fmt.Errorf("%w: flags %x are unknown", ErrCorrupt, b[5:8])
-	case newMessage(h.typ) == nil:
+	case makers[h.typ] == nil && h.typ != typePiece:
 		return fmt.Errorf("%w: unknown %s", ErrCorrupt, h.typ)
 	case length > MaxBody:
 		return fmt.Errorf("%w: %s of %d bytes, at most %d are allowed", ErrCorrupt, h.typ, length, MaxBody)

@@ -8,7 +8,6 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -95,9 +94,8 @@ func Check(mine *Side, theirs *Hello) (version uint16, err error) {
 		return 0, &RefusedError{Peer: theirs.Server, Cause: c, Reason: fmt.Sprintf(format, args...)}
 	}
 	version = min(mine.VersionMax, theirs.VersionMax)
-	_, release, _ := strings.Cut(theirs.Software, " ")
 	switch {
-	case theirs.VersionMax < min(mine.VersionMin, OldestVersion), theirs.VersionMax == OldestVersion && IsTooOld(release):
+	case theirs.VersionMax < min(mine.VersionMin, OldestVersion):
 		return refuse(CauseVersion, "server %s (%s) is too old to run beside server %s (%s): upgrade all servers to %s first, or stop all servers once and upgrade them together",
 			theirs.Server, theirs.Software, mine.Server, mine.Software, PreviousRelease)
 	case version == 0 || version < max(mine.VersionMin, theirs.VersionMin):

@@ -263,20 +263,10 @@ func TestTooOldServerIsToldHowToUpgrade(t *testing.T) {
 		software string
 		refused  bool
 	}{
-		{6, "blockrepl 0.4.0", true},
 		{6, "", true},
-		{7, "blockrepl 0.5.0", true},
-		{7, "blockrepl 0.5.0-dev", true},
-		{7, "blockrepl v0.5.1", true},
-		{7, "blockrepl 1:0.5.0+dfsg-2", true},
-		{7, "blockrepl 0.6.0-dev", true},
-		{7, "blockrepl 0.6.0~dev", true},
-		{7, "blockrepl 0.6.0", false},
-		{7, "blockrepl 0.6.0-0.5.el9", false},
-		{7, "blockrepl 0.6.1-dev", false},
-		{7, "blockrepl nightly", false},
-		{7, "", false},
-		{8, "blockrepl 0.1.0-fork", false},
+		{7, "blockrepl 0.6.0", true},
+		{8, "blockrepl 0.7.0", false},
+		{9, "blockrepl 0.1.0-fork", false},
 	} {
 		mine, theirs := side("a"), side("b")
 		mine.VersionMin, mine.VersionMax = OldestVersion, Version
@@ -288,10 +278,21 @@ func TestTooOldServerIsToldHowToUpgrade(t *testing.T) {
 			}
 			continue
 		}
-		for _, want := range []string{"server b (" + c.software, "is too old", "upgrade all servers to 0.6.0 first", "stop all servers once"} {
+		for _, want := range []string{"server b (" + c.software, "is too old", "upgrade all servers to 0.7.0 first", "stop all servers once"} {
 			if !refusedFor(err, CauseVersion) || !strings.Contains(err.Error(), want) {
 				t.Errorf("%q: got %v, want %q", c.software, err, want)
 			}
+		}
+	}
+}
+
+func TestVersionsBeforeThePreviousReleaseAreTooOld(t *testing.T) {
+	for version, want := range map[string]bool{
+		"0.6.0": true, "0.6.0-dev": true, "v0.6.1": true, "1:0.5.0+dfsg-2": true, "0.7.0-dev": true, "0.7.0~dev": true,
+		"0.7.0": false, "0.7.0-0.5.el9": false, "0.7.1-dev": false, "nightly": false, "": false,
+	} {
+		if got := IsTooOld(version); got != want {
+			t.Errorf("IsTooOld(%q) = %v", version, got)
 		}
 	}
 }

@@ -58,6 +58,8 @@ var makers = [1 << 8]func() coded{
 	TypeMissed:        empty[Missed],
 	TypeJammed:        empty[Jammed],
 	TypePacked:        empty[Packed],
+	TypeQueued:        empty[Queued],
+	TypeWaiting:       empty[Waiting],
 }
 
 func empty[M any]() coded { return any(new(M)).(coded) }

@@ -428,7 +428,7 @@ type Beat struct {
 	Every int64 // nanoseconds until the sender's next Beat
 }
 
-// Jammed replaces the Beat of a sender that receives data on the link, but no heartbeats, because they wait behind that data.
+// Jammed is the Beat of a server that gets data but no heartbeats. Only release 0.7.0 sends it.
 type Jammed Beat
 
 // Hung says that the sender's journal hangs, or that it works again. Like Beat, it belongs to no volume.
@@ -474,3 +474,24 @@ type Missed struct {
 	To    record.ServerID
 	First record.Seq
 }
+
+// Queued comes with each Beat while data of the volume waits for the sender's link. The receiver then neither asks for that
+// data again, nor gives up on it.
+type Queued struct {
+	Data Data
+	Next record.Seq // for DataStream and DataPassed: the first record that has not left yet
+}
+
+// Data is what a Queued is about.
+type Data uint8
+
+// The kinds of data. Zero is invalid.
+const (
+	DataStream Data = 1 // records of the sender's own stream
+	DataPassed Data = 2 // records on a detour; the master or the relay has yet to send them
+	DataCopy   Data = 3 // answers to a resync or to Fetch; with tag 0, an Ask or Answer with data
+)
+
+// Waiting says that the sender has stored all records that have reached it, and that the next one is Queued. A slave sends
+// it to its master, and a candidate to the servers that have promised its epoch.
+type Waiting struct{ Epoch record.Epoch }

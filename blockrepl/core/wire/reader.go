@@ -17,12 +17,13 @@ type Frame struct {
 	Message Message
 }
 
-// Reader reads frames from a link. It holds at most its buffer and one frame, and is not safe for concurrent
-// use.
+// Reader reads frames from a link. It holds at most its buffer, one frame, and one frame that arrives in pieces. It is
+// not safe for concurrent use.
 type Reader struct {
-	link io.Reader
-	r    *bufio.Reader // buffers link
-	err  error
+	link    io.Reader
+	r       *bufio.Reader // buffers link
+	partial *body         // the frame whose last piece has not come yet, or nil
+	err     error
 }
 
 // NewReader returns a buffered Reader of r.
@@ -34,59 +35,81 @@ func NewReader(r io.Reader) *Reader {
 // buffer that the Reader never reuses. Next returns io.EOF between frames, io.ErrUnexpectedEOF within one, ErrCorrupt
 // for invalid bytes, or the link's error. Errors are sticky, and the link must be closed.
 func (r *Reader) Next() (Frame, error) {
+	var f Frame
+	for r.err == nil && f.Message == nil {
+		f, r.err = r.next()
+	}
 	if r.err != nil {
 		return Frame{}, r.err
-	}
-	f, err := r.next()
-	if err != nil {
-		r.err = err
-		return Frame{}, err
 	}
 	return f, nil
 }
 
+// next returns the zero Frame after a piece that does not complete its frame.
 func (r *Reader) next() (Frame, error) {
+	h, err := r.readHeader()
+	switch {
+	case err != nil:
+		return Frame{}, err
+	case h.typ == typePiece:
+		return r.readPiece(h.length)
+	case !h.ownsBody() && h.length <= r.r.Size():
+		return r.decodeInBuffer(&h)
+	}
+	b := r.newBody(h, h.length)
+	if err := r.fill(&b, h.length); err != nil {
+		return Frame{}, err
+	}
+	return b.frame()
+}
+
+// readHeader returns io.EOF if the link ends before the header's first byte.
+func (r *Reader) readHeader() (h header, err error) {
 	b, err := r.r.Peek(HeaderSize)
 	if err != nil {
 		if len(b) > 0 {
 			err = unexpected(err)
 		}
 		if errors.Is(err, io.EOF) {
-			return Frame{}, io.EOF
+			return h, io.EOF
 		}
-		return Frame{}, fmt.Errorf("read frame header, %d of %d bytes: %w", len(b), HeaderSize, err)
+		return h, fmt.Errorf("read frame header, %d of %d bytes: %w", len(b), HeaderSize, err)
 	}
-	var h header
 	if err := h.parse(b); err != nil {
-		return Frame{}, fmt.Errorf("read frame: %w", err)
+		return h, fmt.Errorf("read frame: %w", err)
 	}
-	if _, err := r.r.Discard(HeaderSize); err != nil {
-		return Frame{}, fmt.Errorf("read frame header: %w", err)
-	}
+	_, err = r.r.Discard(HeaderSize)
+	return h, err
+}
 
-	// A message whose fields are copied is decoded in the read buffer. One that aliases its body gets an
-	// exact allocation, so that a retained record does not pin other frames.
-	if !h.ownsBody() && h.length <= r.r.Size() {
-		b, err = r.r.Peek(h.length)
-		if err == nil {
-			var m Message
-			if m, err = h.decode(b, nil); err != nil {
-				return Frame{}, err
-			}
-			_, err = r.r.Discard(h.length)
-			return Frame{h.tag, m}, err
-		}
+// decodeInBuffer reads a short message whose fields are copied, and so needs no buffer of its own.
+func (r *Reader) decodeInBuffer(h *header) (Frame, error) {
+	b, err := r.r.Peek(h.length)
+	if err != nil {
 		return Frame{}, fmt.Errorf("read %s, %d of %d bytes: %w", h.typ, len(b), h.length, unexpected(err))
 	}
-	if r.hasOneLargeRecord(&h) {
-		return r.nextLarge(&h)
+	m, err := h.decode(b, nil)
+	if err != nil {
+		return Frame{}, err
 	}
-	body := record.Uncleared(h.length)
-	if n, err := r.readBody(body); err != nil {
-		return Frame{}, fmt.Errorf("read %s, %d of %d bytes: %w", h.typ, n, h.length, unexpected(err))
-	}
-	m, err := h.decode(body, nil)
+	_, err = r.r.Discard(h.length)
 	return Frame{h.tag, m}, err
+}
+
+// body is a frame that is being read into buffers of its own, so that a retained record pins no other frame.
+type body struct {
+	header
+	front  []byte // the whole body, or the fields before record
+	record []byte // a single large record, in a pooled buffer that Record.Retire can return; or nil
+	filled int
+}
+
+// newBody allocates the body for h. The next n bytes of the link are its first.
+func (r *Reader) newBody(h header, n int) body {
+	if n >= h.head && r.hasOneLargeRecord(&h) {
+		return body{header: h, front: make([]byte, h.head), record: record.AllocRaw(h.length - h.head)}
+	}
+	return body{header: h, front: record.Uncleared(h.length)}
 }
 
 // hasOneLargeRecord reports whether the next frame, whose header is h, ends with a single large record. The last field
@@ -101,20 +124,27 @@ func (r *Reader) hasOneLargeRecord(h *header) bool {
 	return err == nil && bytes.HasSuffix(fields, []byte{1, 0, 0, 0})
 }
 
-// nextLarge reads a frame with a single large record. The record gets a pooled buffer, which Record.Retire can return.
-func (r *Reader) nextLarge(h *header) (Frame, error) {
-	fields := make([]byte, h.head)
-	records := record.AllocRaw(h.length - h.head)
-	n, err := r.readBody(fields)
-	if err == nil {
-		n, err = r.readBody(records)
-		n += len(fields)
+// fill reads the next n bytes of b.
+func (r *Reader) fill(b *body, n int) error {
+	for end := b.filled + n; b.filled < end; {
+		var dst []byte
+		if b.filled < len(b.front) {
+			dst = b.front[b.filled:min(end, len(b.front))]
+		} else {
+			dst = b.record[b.filled-len(b.front) : end-len(b.front)]
+		}
+		got, err := r.readBody(dst)
+		b.filled += got
+		if err != nil {
+			return fmt.Errorf("read %s, %d of %d bytes: %w", b.typ, b.filled, b.length, unexpected(err))
+		}
 	}
-	if err != nil {
-		return Frame{}, fmt.Errorf("read %s, %d of %d bytes: %w", h.typ, n, h.length, unexpected(err))
-	}
-	m, err := h.decode(fields, records)
-	return Frame{h.tag, m}, err
+	return nil
+}
+
+func (b *body) frame() (Frame, error) {
+	m, err := b.decode(b.front, b.record)
+	return Frame{b.tag, m}, err
 }
 
 // readBody fills body, first from the read buffer. It reads a long remainder directly from the link, which saves a

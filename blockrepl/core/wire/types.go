@@ -50,6 +50,11 @@ const (
 	TypeMissed        Type = 44
 	TypeJammed        Type = 45
 	TypePacked        Type = 46
+	TypeQueued        Type = 47
+	TypeWaiting       Type = 48
+
+	// typePiece is the type of a frame that holds a part of another frame, and no message.
+	typePiece Type = 255
 )
 
 func (*StatusMessage) messageType() Type { return TypeStatusMessage }
@@ -97,3 +102,5 @@ func (*Detour) messageType() Type        { return TypeDetour }
 func (*Missed) messageType() Type        { return TypeMissed }
 func (*Jammed) messageType() Type        { return TypeJammed }
 func (*Packed) messageType() Type        { return TypePacked }
+func (*Queued) messageType() Type        { return TypeQueued }
+func (*Waiting) messageType() Type       { return TypeWaiting }

@@ -6,26 +6,20 @@ import "regexp"
 // raises both, even if no message changes, because the version also tells which servers are not upgraded yet; see
 // directory.View.Behind.
 const (
-	Version       = 8
-	OldestVersion = 7
+	Version       = 9
+	OldestVersion = 8
 )
 
-// DetourVersion is the first version with PassOn, Passed, Detour, Missed and Packed.
-const DetourVersion = 8
-
-// JammedVersion is the first version with Jammed, and the first in which a busy link still carries every Beat.
-const JammedVersion = 8
-
-// PlainSnapshotsVersion is the first version that carries snapshots and their lists over a link without TLS.
-const PlainSnapshotsVersion = 8
+// PiecesVersion is the first version with frames in pieces, and with Queued and Waiting.
+const PiecesVersion = 9
 
 // PreviousRelease is the oldest release beside which this program runs.
-const PreviousRelease = "0.6.0"
+const PreviousRelease = "0.7.0"
 
 // beforePrevious matches the versions before PreviousRelease, which include its own development builds. A packager may
 // have added an epoch, a "v" or a suffix.
-var beforePrevious = regexp.MustCompile(`^(\d+:)?v?0\.([1-5]\.|6\.0[-~]dev)`)
+var beforePrevious = regexp.MustCompile(`^(\d+:)?v?0\.([1-6]\.|7\.0[-~]dev)`)
 
 // IsTooOld reports whether a program's version is older than PreviousRelease. It is false for a version that names no
-// release. Release 0.5.0 speaks OldestVersion too, so only the program's version tells the two apart.
+// release. It is for limited doors, which have no link, and so no protocol version.
 func IsTooOld(version string) bool { return beforePrevious.MatchString(version) }

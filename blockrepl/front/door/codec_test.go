@@ -134,7 +134,7 @@ func TestFirstFrameIsCompressedAndInvitesCompression(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		s := newStream(t.Context(), congested{near}, func() {})
-		s.gauge.Sample()
+		s.gauge.Sample(0)
 		s.push(frame{header: header{op: opReply}, payload: table, isData: true})
 		go s.flushNow()
 		peer, got := newStream(t.Context(), far, func() {}), make([]byte, len(table))

@@ -328,7 +328,7 @@ func (s *stream) flushLocked() {
 	if err := s.out.Flush(); err != nil {
 		s.cancel(err)
 	}
-	s.gauge.Sample()
+	s.gauge.Sample(0)
 }
 
 // write adds a frame to s.out, whose Flush returns any error.
@@ -346,6 +346,6 @@ func (s *stream) write(f *frame) {
 		record.Free(stored)
 	}
 	if len(f.payload) >= bufferBytes {
-		s.gauge.Sample() // a batch of such frames takes long
+		s.gauge.Sample(0) // a batch of such frames takes long
 	}
 }

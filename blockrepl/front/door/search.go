@@ -54,8 +54,13 @@ type search[T any] struct {
 	final   func(error) bool // reports whether one member's error ends the search
 	// prefer is called with the first successful answer. It returns the member whose answer wins instead if it arrives
 	// within grace. If prefer is nil, the first answer wins.
-	prefer  func(first T) record.ServerID
-	discard func(T) // releases an answer that did not win; may be nil
+	prefer func(first T) record.ServerID
+	// isBusy, if not nil, reports whether the first answer shows that the preferred member is sound. Its answer is then awaited
+	// for busyGrace, or until silent is closed.
+	isBusy    func(first T) bool
+	busyGrace time.Duration
+	silent    <-chan struct{}
+	discard   func(T) // releases an answer that did not win; may be nil
 }
 
 type attempt[T any] struct {
@@ -117,9 +122,15 @@ func (s search[T]) run(ctx context.Context) (value T, err error) {
 
 // await returns the preferred member's answer if it succeeds within grace, and first otherwise.
 func (s search[T]) await(preferred record.ServerID, first attempt[T], results <-chan attempt[T]) attempt[T] {
-	for late := time.After(grace); ; {
+	wait := grace
+	if s.isBusy != nil && s.isBusy(first.value) {
+		wait = max(wait, s.busyGrace)
+	}
+	for late := time.After(wait); ; {
 		select {
 		case <-late:
+			return first
+		case <-s.silent:
 			return first
 		case a := <-results:
 			switch {

@@ -148,7 +148,7 @@ type master struct {
 }
 
 func newMaster(t *testing.T) *master {
-	return &master{T: t, Router: Router{PatienceMax: time.Second}, waitC: time.Millisecond}
+	return &master{T: t, Router: Router{PatienceMax: time.Second, Relays: new(Relays)}, waitC: time.Millisecond}
 }
 
 // send checks what the link to a slave sends if the records first..last are ready.
@@ -190,7 +190,7 @@ func TestSlaveThatHasPassedOnFewerBytesIsNext(t *testing.T) {
 }
 
 func TestRelayThatIsTooSlowGivesUpItsTurn(t *testing.T) {
-	r := Router{PatienceMax: time.Second}
+	r := Router{PatienceMax: time.Second, Relays: new(Relays)}
 	route := func(first record.Seq) wire.Message {
 		m, _ := r.Route(0, Frame{To: c, Append: frame(first, first), End: 9}, []Link{{c, time.Millisecond, 1 << 20}, {b, time.Millisecond, 1}})
 		return m
@@ -250,7 +250,7 @@ func TestMissedRecordsGoDirectlyAndTheRelayIsShunned(t *testing.T) {
 	m.now = shunMin
 	m.send(c, 7, 8, "7..8 via b")
 	m.Missed(m.now, c, &wire.Missed{Epoch: epoch, To: c, First: 7})
-	if got, want := m.relays[b].shunUntil, 3*shunMin; got != want {
+	if got, want := m.reputationOf(b).shunUntil, 3*shunMin; got != want {
 		t.Errorf("b is shunned until %v, want %v", got, want)
 	}
 }

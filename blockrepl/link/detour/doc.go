@@ -14,8 +14,9 @@
 //   - A target uses passed records only if the master has announced them on its own link: that relay, that epoch, those
 //     numbers, and the last record's checksum, which covers all the others. The commit number comes from the master alone.
 //   - A target holds later frames back until the announced one has come, so it never asks for records that are on their way.
-//   - A relay declines a frame that would wait much longer there than at the master. A target waits for a bounded time.
-//     Either then sends Missed. The master sends the records itself, and shuns that relay for a time that doubles.
+//   - A relay declines a frame that would wait much longer there than at the master. A target waits for a bounded time,
+//     which starts anew while the master or the relay says that the records are queued. Either then sends Missed. The master
+//     sends the records itself, and shuns that relay for a time that doubles.
 //   - If that fails too, the target drops the announcement. Its state machine sees a gap, and asks as for any lost frame.
 //   - A lone write goes directly, because a further hop would only delay it.
 //

@@ -125,6 +125,24 @@ func (g *Merger) Awaited() record.Seq {
 	return g.held[0].first
 }
 
+// Queued takes the notice that the passed records from next on wait for a link that moves, at the master or at a relay. It
+// starts their waits anew.
+func (g *Merger) Queued(now time.Duration, next record.Seq) {
+	for _, s := range g.held {
+		if s.Records == nil && s.first >= next {
+			s.deadline = max(s.deadline, now+g.PatienceMax)
+		}
+	}
+}
+
+// StreamQueued takes the notice that the master's own frames wait for a link that moves. Records that have come before their
+// announcements are then kept on.
+func (g *Merger) StreamQueued(now time.Duration) {
+	for i := range g.early {
+		g.early[i].deadline = max(g.early[i].deadline, now+g.PatienceMax)
+	}
+}
+
 // Deadline returns when to call Expire. ok is false if nothing waits.
 func (g *Merger) Deadline() (at time.Duration, ok bool) {
 	switch {

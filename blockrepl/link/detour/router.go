@@ -28,16 +28,22 @@ type Frame struct {
 	Fleeting bool         // the records are freed after this frame, so no other link can send them
 }
 
-// Router decides how one volume's records reach its slaves. It is not safe for concurrent use.
+// Router decides how one volume's records reach its slaves. Routers that share Relays must not be used concurrently.
 type Router struct {
 	PatienceMax time.Duration // the longest that a target may wait for a relay
+	Relays      *Relays
 
 	epoch    record.Epoch
 	frontier record.Seq // the last record that any link has sent
 	plans    []*plan    // Invariant: ascending, and without overlap
-	level    int64      // what the last relay had passed on before its turn; a relay that was left out continues from there
 	wasLone  bool       // the last frame beyond the frontier was the only write in flight
-	relays   map[record.ServerID]*reputation
+}
+
+// Relays says how the slaves have done as relays. The Routers of a server share it, because a relay that is too slow for one
+// volume is so for all, and each miss sends records twice. The zero value is ready to use.
+type Relays struct {
+	level int64 // what the last relay had passed on before its turn; a relay that was left out continues from there
+	byID  map[record.ServerID]*reputation
 }
 
 // plan is the detour of one frame.
@@ -75,7 +81,7 @@ func (r *Router) Route(now time.Duration, f Frame, links []Link) (wire.Message, 
 		return a, last
 	}
 	if a.Epoch != r.epoch {
-		*r = Router{PatienceMax: r.PatienceMax, epoch: a.Epoch, relays: map[record.ServerID]*reputation{}}
+		*r = Router{PatienceMax: r.PatienceMax, Relays: r.Relays, epoch: a.Epoch}
 	}
 	r.dropCommitted(a.Commit)
 	links = slices.DeleteFunc(links, func(l Link) bool { return l.Wait < WaitLeast })
@@ -109,8 +115,8 @@ func (r *Router) addPlan(now time.Duration, recs []*record.Record, links []Link)
 	}
 	recs = piece(recs, relay.Rate)
 	reputation := r.reputationOf(relay.Peer)
-	r.level = max(r.level, reputation.passed)
-	reputation.passed = r.level + bytesOf(recs) // even if the relay is too slow for recs, or it would keep the turn
+	r.Relays.level = max(r.Relays.level, reputation.passed)
+	reputation.passed = r.Relays.level + bytesOf(recs) // even if the relay is too slow for recs, or it would keep the turn
 	takes := Takes(bytesOf(recs)*int64(len(links)), relay.Rate)
 	if takes > r.PatienceMax {
 		return
@@ -192,6 +198,18 @@ func (p *plan) message(to record.ServerID, a *wire.Append) wire.Message {
 	return m
 }
 
+// Targets returns the slaves that have been told to await records through the relay, of those from next on.
+func (r *Router) Targets(relay record.ServerID, next record.Seq) (targets []record.ServerID) {
+	for _, p := range r.plansFrom(next) {
+		for _, l := range p.legs[1:] {
+			if p.relay() == relay && l.sent && !l.missed && !slices.Contains(targets, l.peer) {
+				targets = append(targets, l.peer)
+			}
+		}
+	}
+	return targets
+}
+
 // Missed handles a slave's report that a detour has failed. If it returns true, the caller makes the link to m.To go
 // back to record m.First. That link then sends directly all that has been planned so far.
 func (r *Router) Missed(now time.Duration, from record.ServerID, m *wire.Missed) bool {
@@ -242,10 +260,14 @@ func (r *Router) plansFrom(first record.Seq) []*plan {
 }
 
 func (r *Router) reputationOf(id record.ServerID) *reputation {
-	if r.relays[id] == nil {
-		r.relays[id] = new(reputation)
+	all := r.Relays
+	if all.byID == nil {
+		all.byID = map[record.ServerID]*reputation{}
 	}
-	return r.relays[id]
+	if all.byID[id] == nil {
+		all.byID[id] = new(reputation)
+	}
+	return all.byID[id]
 }
 
 func (p *plan) relay() record.ServerID { return p.legs[0].peer }

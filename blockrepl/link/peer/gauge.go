@@ -51,12 +51,16 @@ func NewGauge(conn net.Conn) *Gauge {
 	return nil
 }
 
-// Sample measures how long bytes that are written now would wait.
-func (g *Gauge) Sample() {
+// Sample measures how long bytes that are sent now would wait. queued is the bytes that wait above the connection. They count
+// only while the connection has a backlog too, because otherwise the network is not what they wait for.
+func (g *Gauge) Sample(queued int64) {
 	if g == nil {
 		return
 	}
 	unsent, rate := g.conn.Backlog()
+	if unsent > 0 {
+		unsent += queued
+	}
 	now := time.Since(g.born)
 	s := sample{now / peakKept, detour.Takes(unsent, rate), rate}
 	g.mu.Lock()

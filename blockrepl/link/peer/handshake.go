@@ -71,7 +71,7 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 			return nil, errLeft
 		}
 	}
-	return p.install(ls, &Link{raw: raw, conn: conn, gauge: NewGauge(raw), inc: theirs.Incarnation, version: version})
+	return p.install(ls, &Link{raw: raw, conn: conn, gauge: NewGauge(raw), unsent: newUnsentLimit(raw), inc: theirs.Incarnation, version: version})
 }
 
 // errGuest means that an accepted connection is not a link between servers, but a remote admin's connection or a

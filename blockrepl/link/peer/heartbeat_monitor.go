@@ -15,17 +15,16 @@ type heartbeatMonitor struct {
 	heard   atomic.Bool   // bytes have arrived since the last call of beat
 	reading atomic.Bool   // the link's reader waits for bytes; if false, a slow local volume holds the reader up
 	writes  atomic.Uint64 // incremented before and after each write, so it is odd during one
-	beaten  atomic.Bool   // a wire.Beat has arrived since the last call of jam
-	jammed  atomic.Bool   // a wire.Jammed has arrived since then
+	beaten  atomic.Bool   // a heartbeat has arrived since the last call of beat
+	jammed  atomic.Bool   // a server of the previous release has said that our heartbeats are late
 	every   atomic.Int64  // the period of the peer's heartbeats, as a time.Duration; 0: it has sent none
 
 	// Owned by the caller of beat.
-	seen  uint64        // the value of writes at the last call of beat
-	empty time.Duration // the time since bytes last arrived
-	quiet time.Duration // the part of that time in which the reader was waiting for bytes
-	still time.Duration // the time since a write last began or ended
-	// beatless is the time since a heartbeat of either kind arrived, and unclear the time since a wire.Beat did.
-	beatless, unclear time.Duration
+	seen     uint64        // the value of writes at the last call of beat
+	empty    time.Duration // the time since bytes last arrived
+	quiet    time.Duration // the part of that time in which the reader was waiting for bytes
+	beatless time.Duration // the time since a heartbeat last arrived
+	still    time.Duration // the time since a write last began or ended
 }
 
 // beat is called at the end of each period. It returns the reason to close the link, if any, and the length of a
@@ -39,6 +38,10 @@ func (p *heartbeatMonitor) beat(period, timeout time.Duration) (dead string, gap
 		gap = max(0, p.quiet-period)
 		p.empty = 0
 		p.quiet = 0
+	}
+	p.beatless += period
+	if p.beaten.Swap(false) {
+		p.beatless = 0
 	}
 	p.still += period
 	if n := p.writes.Load(); n != p.seen {
@@ -54,22 +57,14 @@ func (p *heartbeatMonitor) beat(period, timeout time.Duration) (dead string, gap
 	return "", gap
 }
 
-// jam is called after beat. It reports whether data has arrived in the period although the peer's heartbeat is overdue
-// (inward), and whether that has happened at either end of the link. every is the period of the peer's heartbeats.
-func (p *heartbeatMonitor) jam(period, every time.Duration) (inward, either bool) {
-	p.beatless += period
-	p.unclear += period
-	if p.jammed.Swap(false) {
-		p.beatless = 0
-		p.still = 0 // the peer receives our write, however long it takes
-	}
-	if p.beaten.Swap(false) {
-		p.beatless = 0
-		p.unclear = 0
-	}
-	flows := p.empty == 0 && every > 0
-	return flows && p.beatless >= every, flows && p.unclear >= every
+// isLate is called after beat. It reports whether bytes arrive although the peer's heartbeat, whose period is every, is
+// overdue.
+func (p *heartbeatMonitor) isLate(every time.Duration) bool {
+	return p.jammed.Swap(false) || p.empty == 0 && every > 0 && p.beatless >= 2*every
 }
+
+// isStuck is called after beat. It reports whether one write has lasted for the whole period.
+func (p *heartbeatMonitor) isStuck() bool { return p.seen%2 == 1 && p.still > 0 }
 
 // silenceTimeout lengthens the silence timeout of a peer whose links have recently had gaps in their traffic. The caller
 // passes the time in.
@@ -92,7 +87,11 @@ func (p *silenceTimeout) limit(now, every, least time.Duration) time.Duration {
 // gap was reported as silence, which makes the change last longer. A gap of timeout or more was a real failure, and
 // changes nothing.
 func (p *silenceTimeout) learn(now, gap, every, timeout time.Duration, reported bool) {
-	earned := min(2*gap+every, timeout)
+	// While a queue in the network fills, each gap is several times as long as the one before.
+	earned := min(4*gap, timeout)
+	if reported {
+		earned = min(2*gap+every, timeout)
+	}
 	if gap >= timeout || earned <= silentBeats*every {
 		return
 	}

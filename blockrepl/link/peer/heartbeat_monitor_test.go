@@ -16,7 +16,7 @@ func TestPatienceFollowsTheGapsOfALink(t *testing.T) {
 		at, want time.Duration
 	}{
 		"one late heartbeat":         {[]gap{{0, every, false}}, time.Second, least},
-		"a near miss":                {[]gap{{0, 3 * every, false}}, time.Second, 7 * every},
+		"a near miss":                {[]gap{{0, 3 * every, false}}, time.Second, 12 * every},
 		"a near miss, long ago":      {[]gap{{0, 3 * every, false}}, gapKept, least},
 		"a false alarm":              {[]gap{{0, 5 * every, true}}, alarmKept - 1, 11 * every},
 		"a false alarm, long ago":    {[]gap{{0, 5 * every, true}}, alarmKept, least},

@@ -4,14 +4,16 @@ import "time"
 
 // The limits of links, each with the behavior when it is reached.
 const (
-	// FrameBytes is how many record bytes one Append carries; a single larger
-	// record goes alone. Control messages wait behind at most one such frame.
+	// FrameBytes is how many record bytes one Append carries; a single larger record goes alone.
 	FrameBytes   = 1 << 20
 	FrameRecords = 1024
-	// controlMax and controlBytesMax bound the control messages that wait for a
-	// link. Beyond either the link is closed: the peer does not read.
-	controlMax      = 1 << 16
-	controlBytesMax = 512 << 20
+	// messagesMax and messageBytesMax bound the messages that wait for a link. Beyond either the link is closed: the peer
+	// does not read.
+	messagesMax     = 1 << 18
+	messageBytesMax = 512 << 20
+	// controlAnswerMax is the longest Answer that goes ahead of all data, in bytes. A longer one would delay the heartbeats,
+	// so it waits for its turn. The status of a few hundred volumes is shorter.
+	controlAnswerMax = 1 << 20
 	// flatMax is the largest scratch buffer, in bytes, that a link without writev (TLS) keeps between two writes. Most
 	// batches fit, and a rare large record must not pin that much memory forever.
 	flatMax = 8 << 20
@@ -22,7 +24,7 @@ const (
 	peakKept = time.Second
 	// meanSamples is about how many samples make a Gauge's mean wait.
 	meanSamples = 8
-	// writeTimeout bounds one write to a link, unless the peer reports that it is receiving. Beyond it the link is closed: the peer or the network hangs.
+	// writeTimeout bounds one write to a link, which has about one piece. Beyond it the link is closed: the peer or the network hangs.
 	writeTimeout = 30 * time.Second
 
 	// dialTimeout and handshakeTimeout bound the opening of a link.
@@ -89,8 +91,8 @@ const (
 	silentBeats = 4
 	beatLeast   = 10 * time.Millisecond
 	beatMost    = time.Hour
-	// timeoutBeats is how many heartbeats a link in use carries in Config.Timeout, at least. It takes three of them until both
-	// ends know of a jam, and a volume's own heartbeat may be as old when the jam begins.
+	// timeoutBeats is how many heartbeats a link in use carries in Config.Timeout, at least. Each brings the notices of queued
+	// data, which must come sooner than a volume asks again: after a quarter of that time.
 	timeoutBeats = 8
 	// unusedAtOnce bounds the volumes without clients that learn of a silent peer together with those that have clients.
 	// If there are more, they all wait for headStartSixteenths of Config.Timeout, rounded up to a heartbeat. By default that

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/window"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -46,7 +47,10 @@ type Link struct {
 	heartbeatMonitor heartbeatMonitor
 	users            users
 	out              outbox
+	window           *window.Window
+	unsent           unsentLimit // owned by the writer
 	gauge            *Gauge
+	expected         expected
 	mergers          mergers
 
 	closing sync.Once
@@ -91,7 +95,20 @@ func private(conn net.Conn) bool {
 }
 
 // Send queues a message for the volume with that tag. It never blocks; if the queue overflows, the link is closed.
-func (l *Link) Send(tag uint64, msg wire.Message) { l.out.control(tag, msg) }
+func (l *Link) Send(tag uint64, msg wire.Message) {
+	if l.version < wire.PiecesVersion {
+		switch msg.(type) {
+		case *wire.Queued:
+			return
+		case *wire.Waiting:
+			msg = &wire.Quiesce{} // to the previous release, this is a sign of life and nothing more
+		}
+	}
+	l.out.add(tag, msg, flowOf(msg))
+}
+
+// SendCopy is Send for an Ask or an Answer with the data of a background copy. It waits for its turn in the link's window.
+func (l *Link) SendCopy(msg wire.Message) { l.out.add(0, msg, copyFlow) }
 
 // Done is closed when the link has ended.
 func (l *Link) Done() <-chan struct{} { return l.done }
@@ -107,6 +124,7 @@ func (l *Link) Close(reason string) {
 		l.reason = reason
 		l.out.close()
 		l.raw.Close()
+		l.window.Close()
 	})
 }
 
@@ -195,13 +213,17 @@ func (l *Link) broke(err error) string {
 func (l *Link) dispatch(f wire.Frame) {
 	switch m := f.Message.(type) {
 	case *wire.Beat:
-		l.heartbeatMonitor.beaten.Store(true)
 		l.onBeat(m.Every)
 		return
 	case *wire.Jammed:
-		l.heartbeatMonitor.jammed.Store(true)
 		l.onBeat(m.Every)
+		l.heartbeatMonitor.jammed.Store(true)
 		return
+	case *wire.Queued:
+		if f.Tag == 0 {
+			l.expected.note(0, l.links.cfg.Clock())
+			return
+		}
 	case *wire.Hung:
 		l.onHung(m)
 		return

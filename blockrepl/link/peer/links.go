@@ -11,7 +11,10 @@
 //	link.go              a running link, and its reader
 //	watch.go, heartbeat_monitor.go   its heartbeat, and the silence of the peer
 //	users.go             which volumes use a link
-//	outbox.go, writer.go the send queue and its writer
+//	admit.go             writes wait for the windows of their links (package window)
+//	outbox.go            the send queue, with cursor.go for records and flow.go for other data
+//	writer.go, unsent.go its writer, which lets control messages overtake data
+//	queued.go            tells the peer which data is still on its way
 //	gauge.go             how long bytes wait for a connection
 //	route.go, merge.go   records that one slave passes on to the others: the master's part, and the slaves'
 //	trouble.go           log and status for links that fail or flap
@@ -34,6 +37,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/detour"
+	"github.com/blockrepl/blockrepl/blockrepl/link/window"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -55,6 +60,9 @@ type Config struct {
 	Clock   func() replica.Time
 	Rand    func() uint64
 	Logger  *slog.Logger
+
+	// CopyDelay, if not nil, books n bytes of a background copy, and returns how long they must wait.
+	CopyDelay func(n int64) time.Duration
 
 	// Admit, if not nil, may refuse an incoming connection before its handshake.
 	Admit func(context.Context, net.Conn) error
@@ -114,7 +122,8 @@ type Links struct {
 	at         string                       // the listen address; guarded by configMu
 	seeking    bool                         // this server also dials the peers that normally dial it; guarded by configMu
 	handshakes handshakes
-	routers    sync.Map       // of *router, by Volume
+	windows    *window.Set
+	routing    routing
 	expired    loglimit.Lines // limits warnings about expired and revoked certificates, which anyone can present
 	// slots and stalledSlots limit the concurrent handshakes that a server of a large cluster starts. stalledSlots is
 	// for the peers whose last handshake timed out.
@@ -135,6 +144,8 @@ func New(cfg Config) *Links {
 	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
 	ls.at = cfg.Listen
+	ls.routing.byVolume = map[Volume]*detour.Router{}
+	ls.windows = window.NewSet(func() time.Duration { return cfg.Clock().Sub(ls.began) })
 	ls.slots = newHandshakeSlots()
 	ls.stalledSlots = newHandshakeSlots()
 	servers := map[record.ServerID]*server{}
@@ -301,7 +312,7 @@ func (ls *Links) session(to record.ServerID, session uint64) *Link {
 
 // Send queues a message on a session's link, or drops it if the session has ended. It never blocks.
 func (ls *Links) Send(to record.ServerID, session uint64, tag uint64, msg wire.Message) {
-	if l := ls.session(to, session); l != nil && !l.mergers.asksInVain(tag, msg) {
+	if l := ls.session(to, session); l != nil {
 		l.Send(tag, msg)
 	}
 }
@@ -320,7 +331,7 @@ func (ls *Links) Unstream(v Volume) {
 	for _, l := range ls.Up() {
 		l.out.unstream(v)
 	}
-	ls.routers.Delete(v)
+	ls.routing.forget(v)
 }
 
 // Forget drops all references to a stopped volume.

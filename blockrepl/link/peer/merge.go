@@ -1,13 +1,14 @@
 package peer
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/detour"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the readers of a slave's links. Does: passes records on to other slaves, and merges those that other slaves
@@ -33,6 +34,8 @@ func (l *Link) receive(v Volume, msg wire.Message) {
 		if master := l.links.To(m.Epoch.Server); master != nil && isInSync(v, l.Peer()) {
 			master.mergers.of(master, v).do(func(g *detour.Merger, now time.Duration) { g.Passed(now, l.Peer(), m) })
 		}
+	case *wire.Queued:
+		l.onQueued(v, m)
 	case *wire.Missed:
 		l.onMissed(v, m)
 	default:
@@ -69,11 +72,12 @@ func (l *Link) passOn(v Volume, m *wire.PassOn) {
 
 // Queue describes the link for a relay. l may be nil.
 func (l *Link) Queue() detour.Queue {
-	if l == nil || l.version < wire.DetourVersion {
+	if l == nil {
 		return detour.Queue{}
 	}
 	unsent, rate := l.gauge.backlog()
-	return detour.Queue{Up: true, Unsent: unsent + l.out.queuedBytes(), Rate: rate}
+	held, _ := l.window.Backlog()
+	return detour.Queue{Up: true, Unsent: unsent + held + l.out.queuedBytes(), Rate: rate}
 }
 
 // mergers holds a merger for each volume whose master, at the other end of the link, has used a detour.
@@ -88,6 +92,7 @@ type merger struct {
 	master  *Link
 	v       Volume
 	awaited atomic.Uint64 // detour.Merger.Awaited
+	lateAt  atomic.Int64  // when prolongDetours was last called; 0: expire has seen that
 
 	turn    chan struct{} // capacity 1; guards the fields below, and is held during Volume.Receive, which keeps the order
 	state   detour.Merger
@@ -100,6 +105,12 @@ func (ms *mergers) find(tag uint64) *merger {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	return ms.byTag[tag]
+}
+
+func (ms *mergers) list() []*merger {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	return slices.Collect(maps.Values(ms.byTag))
 }
 
 // of returns the merger of v, or nil if the link has ended.
@@ -118,21 +129,6 @@ func (ms *mergers) of(master *Link, v Volume) *merger {
 		ms.byTag[v.Tag()] = g
 	}
 	return g
-}
-
-// asksInVain reports whether msg requests records that are on their way through a relay. A slave does that if they take
-// longer than its master's heartbeats.
-func (ms *mergers) asksInVain(tag uint64, msg wire.Message) bool {
-	q, ok := msg.(*wire.Request)
-	if !ok {
-		return false
-	}
-	g := ms.find(tag)
-	if g == nil {
-		return false
-	}
-	awaited := record.Seq(g.awaited.Load())
-	return awaited != 0 && q.From >= awaited
 }
 
 // forget drops the merger of a stopped volume. Its timer ends by itself, once all that it holds has expired.
@@ -188,6 +184,10 @@ func (g *merger) do(f func(g *detour.Merger, now time.Duration)) {
 
 func (g *merger) expire(state *detour.Merger, now time.Duration) {
 	g.timerAt = 0
+	if at := time.Duration(g.lateAt.Swap(0)); at != 0 {
+		state.Queued(at, 0)
+		state.StreamQueued(at)
+	}
 	if m := state.Expire(now, g.master.links.cfg.Self); m != nil {
 		g.master.Send(g.v.Tag(), m)
 	}

@@ -3,78 +3,107 @@ package peer
 import (
 	"fmt"
 	"sync"
-	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/window"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volumes' loops, as control messages (Sends) and record cursors (Streams). Does: packs both
-// into frames, control messages first, then one frame per volume in round-robin order; one writev per wakeup.
-// Goes to: the network, without re-encoding the records.
+// outbox is a link's send queue. It has three kinds of things to send:
 //
-// Back-pressure: a slow peer's cursors stay where they are, since their records
-// wait in the ring or the journal and cost nothing. Control messages are bounded;
-// beyond that the link is closed.
-
-// outbox is a link's send queue.
+//	control messages   go first, in their order, and wait for no data
+//	cursors            point at a volume's records in its ring or journal, so a slow peer costs no memory (cursor.go)
+//	flows              queue a volume's other data: forwarded writes, detours and copies (flow.go)
+//
+// Cursors and flows are the sources. Those with something to send give the writer one frame each, in turn.
 type outbox struct {
 	overflow func(reason string) // closes the link; not called under mu
 
 	mu      sync.Mutex
 	wake    sync.Cond
 	closed  bool
-	queue   []outgoing
-	bytes   int64
+	queue   []outgoing // the control messages
+	count   int        // of the messages in queue and in all flows
+	bytes   int64      // their size, without the forwarded writes, which their clients bound
 	cursors map[Volume]*cursor
-	ready   []*cursor // round-robin queue of the cursors with records to send
+	flows   map[flowKey]*flow
+	ready   []source
+	// parked holds the sources that wait for their turn in the link's window, or for the last piece of their frame. They give
+	// no further frame meanwhile, which keeps their order.
+	parked map[source]struct{}
 }
 
-// outgoing is one control message.
+// source is a *cursor or a *flow. Its methods are called under outbox.mu.
+type source interface {
+	state() *sourceState
+	hasData() bool
+	// queued returns the notice that tells the peer of the data, or nil if the peer needs none.
+	queued() *wire.Queued
+}
+
+type sourceState struct {
+	sender window.Sender
+	ready  bool // Invariant: true iff the source is in outbox.ready
+}
+
+func (s *sourceState) state() *sourceState { return s }
+
+// outgoing is one message.
 type outgoing struct {
 	tag   uint64
 	msg   wire.Message
 	bytes int64
 }
 
-// cursor tracks how far a volume's records have been sent to this peer.
-type cursor struct {
-	v       Volume
-	epoch   record.Epoch
-	next    record.Seq // the first record that has not been sent
-	end     record.Seq
-	rewinds int         // counts the calls of rewind
-	ready   bool        // Invariant: true iff it is in outbox.ready
-	delay   *time.Timer // ends a delay of the catch-up; nil if not waiting
-}
-
 func (o *outbox) init(overflow func(string)) {
 	o.overflow = overflow
 	o.wake.L = &o.mu
 	o.cursors = map[Volume]*cursor{}
+	o.flows = map[flowKey]*flow{}
+	o.parked = map[source]struct{}{}
 }
 
-// control appends a message; it never waits.
-func (o *outbox) control(tag uint64, msg wire.Message) {
-	n := messageBytes(msg)
+// add queues a message in the flow of that kind, or as a control message. It never waits.
+func (o *outbox) add(tag uint64, msg wire.Message, kind flowKind) {
+	m := outgoing{tag, msg, messageBytes(msg)}
 	o.mu.Lock()
-	full := len(o.queue) >= controlMax || o.bytes+n > controlBytesMax
+	if kind == noFlow && staysBehindForwards(msg) && o.isBusyLocked(flowKey{tag, forwardFlow}) {
+		kind = forwardFlow
+		o.dropVoidLocked(tag, msg)
+	}
+	full := o.count >= messagesMax || o.bytes+kind.bounded(m.bytes) > messageBytesMax
 	if !full && !o.closed {
-		o.queue = append(o.queue, outgoing{tag, msg, n})
-		o.bytes += n
-		o.wake.Signal()
+		o.count++
+		o.bytes += kind.bounded(m.bytes)
+		o.pushLocked(m, kind)
 	}
 	o.mu.Unlock()
 	if full {
-		o.overflow(fmt.Sprintf("%d messages wait for the peer, which does not read them, so the link is closed", controlMax))
+		o.overflow(fmt.Sprintf("%d messages or %d MiB wait for the peer, which does not read them, so the link is closed", messagesMax, messageBytesMax>>20))
 	}
+}
+
+func (o *outbox) pushLocked(m outgoing, kind flowKind) {
+	if kind == noFlow {
+		o.queue = append(o.queue, m)
+		o.wake.Signal()
+		return
+	}
+	f := o.flowLocked(flowKey{m.tag, kind})
+	f.queue = append(f.queue, m)
+	o.readyLocked(f)
 }
 
 // messageBytes estimates the size of a message.
 func messageBytes(msg wire.Message) int64 {
 	n := int64(256)
 	switch m := msg.(type) {
+	case *wire.Append:
+		n += recordBytes(m.Records)
+	case *wire.PassOn:
+		n += recordBytes(m.Records)
+	case *wire.Packed:
+		n += int64(len(m.Data))
 	case *wire.Forward:
 		n += recordBytes(m.Records)
 	case *wire.Passed:
@@ -104,140 +133,90 @@ func recordBytes(recs []*record.Record) (n int64) {
 	return n
 }
 
-// stream sets the range of a volume's records to send. If st.From is 0, it keeps the position and only updates the end
-// and the epoch.
-func (o *outbox) stream(v Volume, st *replica.Stream) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	c := o.cursors[v]
-	if st.From != 0 {
-		if c == nil {
-			c = &cursor{v: v}
-			o.cursors[v] = c
-		}
-		c.next = st.From
-		c.delay = nil
-	}
-	if c == nil || o.closed {
+// readyLocked lines a source up for the writer, if it has data and is not parked.
+func (o *outbox) readyLocked(s source) {
+	if s.state().ready || !s.hasData() || o.isParkedLocked(s) || o.closed {
 		return
 	}
-	c.epoch, c.end = st.Epoch, st.End
-	o.queueLocked(c)
-}
-
-// queueLocked queues a cursor that has records to send and is not waiting.
-func (o *outbox) queueLocked(c *cursor) {
-	if c.ready || c.delay != nil || c.next > c.end || o.closed {
-		return
-	}
-	c.ready = true
-	o.ready = append(o.ready, c)
+	s.state().ready = true
+	o.ready = append(o.ready, s)
 	o.wake.Signal()
 }
 
-// unstream stops sending a volume's records, before their numbers are reused for other records.
-func (o *outbox) unstream(v Volume) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if c := o.cursors[v]; c != nil {
-		c.end = 0
-		delete(o.cursors, v)
-	}
+func (o *outbox) isParkedLocked(s source) bool {
+	_, parked := o.parked[s]
+	return parked
 }
 
-// rewind makes a volume's cursor send an epoch's records again, beginning with from.
-func (o *outbox) rewind(v Volume, epoch record.Epoch, from record.Seq) {
+// park keeps a source from the writer until resume.
+func (o *outbox) park(s source) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if c := o.cursors[v]; c != nil && c.epoch == epoch {
-		c.next = min(c.next, from)
-		c.rewinds++
-		o.queueLocked(c)
-	}
+	o.parked[s] = struct{}{}
 }
 
-// queuedBytes returns the size of the control messages that wait.
+func (o *outbox) resume(s source) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	delete(o.parked, s)
+	o.readyLocked(s)
+}
+
+// queuedBytes returns the size of the messages that wait.
 func (o *outbox) queuedBytes() int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.bytes
 }
 
-// later pauses a cursor for d to pace a peer's catch-up, even if new records arrive. at is the copy that take returned;
-// a cursor that has moved since is not paused.
-func (o *outbox) later(c *cursor, at cursor, d time.Duration) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if c.next != at.next || c.epoch != at.epoch {
-		o.queueLocked(c)
-		return
-	}
-	var delay *time.Timer
-	delay = time.AfterFunc(d, func() {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		if c.delay == delay {
-			c.delay = nil
-			o.queueLocked(c)
-		}
-	})
-	c.delay = delay
-}
-
-// restream resumes sending a volume's records, after records that were unavailable have arrived.
-func (o *outbox) restream(v Volume) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if c := o.cursors[v]; c != nil {
-		o.queueLocked(c)
-	}
-}
-
+// close drops the data that waits. The writer still gets the control messages, so that the peer learns why the link ends.
 func (o *outbox) close() {
 	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, f := range o.flows {
+		for _, m := range f.queue {
+			if _, last := m.msg.(*wire.Leaving); last {
+				o.queue = append(o.queue, m)
+			}
+		}
+		f.queue = nil
+	}
 	o.closed = true
 	o.wake.Broadcast()
-	o.mu.Unlock()
 }
 
-// take waits for something to send: control messages, and a copy of the cursor
-// whose turn it is.
-func (o *outbox) take(dst []outgoing) (queue []outgoing, c *cursor, at cursor, ok bool) {
+// work is what the writer takes from the outbox at one moment. Taking both at once keeps data from overtaking a control
+// message.
+type work struct {
+	control []outgoing
+	source  source   // whose turn it is, or nil
+	at      position // of a cursor
+	closed  bool
+}
+
+// take fills w with all control messages and the next source. If wait is set, it first waits until there is either.
+func (o *outbox) take(w *work, wait bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for !o.closed && len(o.queue) == 0 && len(o.ready) == 0 {
+	for wait && !o.closed && len(o.queue) == 0 && len(o.ready) == 0 {
 		o.wake.Wait()
 	}
-	if o.closed && len(o.queue) == 0 {
-		return dst, nil, cursor{}, false
+	clear(w.control)
+	w.control, o.queue = o.queue, w.control[:0]
+	for _, m := range w.control {
+		o.count--
+		o.bytes -= m.bytes
 	}
-	n := 0
-	bytes := int64(0)
-	for n < len(o.queue) && (n == 0 || bytes+o.queue[n].bytes <= 4*FrameBytes) {
-		bytes += o.queue[n].bytes
-		n++
-	}
-	dst = append(dst, o.queue[:n]...)
-	o.bytes -= bytes
-	rest := copy(o.queue, o.queue[n:])
-	clear(o.queue[rest:])
-	o.queue = o.queue[:rest]
-	if len(o.ready) > 0 && !o.closed {
-		c = o.ready[0]
+	w.source, w.closed = nil, o.closed
+	for w.source == nil && len(o.ready) > 0 && !o.closed {
+		s := o.ready[0]
 		o.ready = o.ready[:copy(o.ready, o.ready[1:])]
-		c.ready = false
-		at = *c
+		s.state().ready = false
+		if s.hasData() && !o.isParkedLocked(s) {
+			w.source = s
+		}
 	}
-	return dst, c, at, true
-}
-
-// sent advances a cursor past the sent records, unless it has moved meanwhile, and requeues it if more
-// remain.
-func (o *outbox) sent(c *cursor, at cursor, next record.Seq) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if c.next == at.next && c.epoch == at.epoch && c.rewinds == at.rewinds {
-		c.next = next
+	if c, ok := w.source.(*cursor); ok {
+		w.at = c.position
 	}
-	o.queueLocked(c)
 }

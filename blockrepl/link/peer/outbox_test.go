@@ -19,14 +19,11 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 		v := &fakeVolume{}
 		var o outbox
 		o.init(func(why string) { t.Errorf("link closed: %s", why) })
-		take := func() (c *cursor, at cursor) { // as the writer does
-			o.mu.Lock()
-			some := len(o.ready) > 0
-			o.mu.Unlock()
-			if some {
-				_, c, at, _ = o.take(nil)
-			}
-			return c, at
+		take := func() (*cursor, position) { // as the writer does
+			var w work
+			o.take(&w, false)
+			c, _ := w.source.(*cursor)
+			return c, w.at
 		}
 		o.stream(v, &replica.Stream{From: 1, End: 100})
 		c, at := take()
@@ -42,14 +39,15 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 			t.Fatal("it does not continue after its wait")
 		}
 
-		o.sent(c, at, 20)
+		o.advance(c, at, 20)
+		o.frameEnded(c)
 		c, at = take()
 		o.later(c, at, time.Second)
 		o.stream(v, &replica.Stream{From: 50, End: 110})
 		if c, _ = take(); c == nil {
 			t.Fatal("it still waits after it was moved")
 		}
-		o.later(c, cursor{next: 20}, time.Second) // the writer looked before it was moved
+		o.later(c, position{next: 20}, time.Second) // the writer looked before it was moved
 		if c, _ = take(); c == nil {
 			t.Fatal("moved while the writer looked at it, it waits")
 		}

@@ -14,11 +14,12 @@ import (
 // Comes from: the writers of a master's links, and the slaves' Missed. Does: lets all links of a volume share one
 // detour.Router. Goes to: the same writers.
 
-// router is the detour.Router of one volume.
-type router struct {
-	mu sync.Mutex
-	detour.Router
-	links []detour.Link // scratch
+// routing holds the detour.Router of each volume that this server leads.
+type routing struct {
+	mu       sync.Mutex
+	byVolume map[Volume]*detour.Router
+	relays   detour.Relays
+	links    []detour.Link // scratch
 }
 
 // route returns the message that the link sends for a frame, and the last record that it stands for.
@@ -31,16 +32,16 @@ func (l *Link) route(v Volume, f detour.Frame) (wire.Message, record.Seq) {
 	if !l.takesDetours() || a.Epoch.Server != ls.cfg.Self {
 		return a, last
 	}
-	r := ls.routerOf(v)
 	now := ls.cfg.Clock()
+	r := &ls.routing
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.links = ls.appendDetourLinks(r.links[:0], v)
-	return r.Route(time.Duration(now), f, r.links)
+	return ls.routerLocked(v).Route(time.Duration(now), f, r.links)
 }
 
 // takesDetours reports whether the link's peer can be a relay or a target.
-func (l *Link) takesDetours() bool { return l.gauge != nil && l.version >= wire.DetourVersion }
+func (l *Link) takesDetours() bool { return l.gauge != nil }
 
 // appendDetourLinks appends the links to those slaves of v that can be relays and targets.
 func (ls *Links) appendDetourLinks(dst []detour.Link, v Volume) []detour.Link {
@@ -65,21 +66,36 @@ func (ls *Links) Busy(servers []record.ServerID) (busy []record.ServerID, wait t
 	return busy, wait
 }
 
-func (ls *Links) routerOf(v Volume) *router {
-	r, ok := ls.routers.Load(v)
-	if !ok {
-		r, _ = ls.routers.LoadOrStore(v, &router{Router: detour.Router{PatienceMax: detour.PatienceFor(ls.cfg.Timeout)}})
+func (ls *Links) routerLocked(v Volume) *detour.Router {
+	r := &ls.routing
+	if r.byVolume[v] == nil {
+		r.byVolume[v] = &detour.Router{PatienceMax: detour.PatienceFor(ls.cfg.Timeout), Relays: &r.relays}
 	}
-	return r.(*router)
+	return r.byVolume[v]
+}
+
+func (r *routing) forget(v Volume) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.byVolume, v)
+}
+
+// targetsOf returns the slaves that await a volume's records from next on through the relay.
+func (r *routing) targetsOf(v Volume, relay record.ServerID, next record.Seq) []record.ServerID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if router := r.byVolume[v]; router != nil {
+		return router.Targets(relay, next)
+	}
+	return nil
 }
 
 // onMissed sends directly the records of a detour that has failed.
 func (l *Link) onMissed(v Volume, m *wire.Missed) {
 	ls := l.links
-	r := ls.routerOf(v)
-	r.mu.Lock()
-	resend := r.Missed(time.Duration(ls.cfg.Clock()), l.Peer(), m)
-	r.mu.Unlock()
+	ls.routing.mu.Lock()
+	resend := ls.routerLocked(v).Missed(time.Duration(ls.cfg.Clock()), l.Peer(), m)
+	ls.routing.mu.Unlock()
 	if target := ls.To(m.To); resend && target != nil {
 		target.out.rewind(v, m.Epoch, m.First)
 	}

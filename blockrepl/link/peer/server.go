@@ -157,6 +157,7 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	l.heartbeatMonitor.heard.Store(true) // the handshake counts as traffic from the peer
 	p.setSilent(false)
 	l.out.init(l.Close)
+	l.window = ls.windows.NewWindow()
 	p.link.Store(l)
 	p.mu.Lock()
 	p.trouble.now = nil

@@ -141,27 +141,3 @@ func TestOnlyAUsedLinkBeatsOften(t *testing.T) {
 		}
 	})
 }
-
-func TestJamIsDataWithoutHeartbeats(t *testing.T) {
-	for name, c := range map[string]struct {
-		data, beat, jammed bool // what arrives in each period
-		inward, either     bool
-	}{
-		"a busy link":                {data: true, beat: true},
-		"a silent link":              {},
-		"a jam on the way here":      {data: true, inward: true, either: true},
-		"a jam on the way back":      {data: true, jammed: true, either: true},
-		"the end of a jam, way back": {data: true, beat: true, jammed: true},
-	} {
-		var p heartbeatMonitor
-		for range 3 {
-			p.heard.Store(c.data)
-			p.beaten.Store(c.beat)
-			p.jammed.Store(c.jammed)
-			p.beat(beatEvery, time.Minute)
-			if inward, either := p.jam(beatEvery, beatEvery); inward != c.inward || either != c.either {
-				t.Errorf("%s: jammed inward %v, either way %v", name, inward, either)
-			}
-		}
-	}
-}

@@ -134,6 +134,8 @@ func (l *Link) forget(v Volume) {
 	}
 	u.mu.Unlock()
 	l.mergers.forget(v)
+	l.out.dropFlows(v.Tag())
+	l.expected.forget(v.Tag())
 	if used {
 		l.Send(v.Tag(), &wire.Quiesce{})
 	}

@@ -11,12 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a timer for each link. Does: sends the one heartbeat that all volumes share, and watches for the
-// peer's. Goes to: the volumes as replica.Silent and replica.Jammed, and the doors.
-//
-// No disk can delay this heartbeat, so a link that carries nothing means that the host or the network has failed. Data
-// can delay it, and the volumes' heartbeats by as much. So a link that carries data but no heartbeat is jammed, and the
-// volumes at both ends do not count that time against each other.
+// Each link has one heartbeat, which all volumes share. Neither a disk nor queued data can delay it, so a link that carries nothing
+// means that the host or the network has failed. The volumes then get replica.Silent, and the doors Links.Silent.
 
 // period returns the interval of this server's heartbeats on the link. They are frequent only while a volume or a door
 // (proxy) depends on the peer.
@@ -35,9 +31,9 @@ func (l *Link) watch(quit chan struct{}) {
 	t := time.NewTimer(cfg.Timeout)
 	defer t.Stop()
 	var theirs time.Duration // the heartbeat period that the peer last announced
-	for silent, jammed := false, false; ; {
+	for silent := false; ; {
 		period := l.period()
-		l.sendBeat(&sending, period, jammed)
+		l.sendBeat(&sending, period)
 		if every := time.Duration(l.heartbeatMonitor.every.Load()); every != theirs {
 			// The peer has changed its heartbeat period. Count its silence from zero, because a gap under a slower
 			// period says nothing about the link.
@@ -61,18 +57,20 @@ func (l *Link) watch(quit chan struct{}) {
 			return
 		}
 		silent = l.judgeSilence(gap, theirs, silent)
-		jammed = l.judgeJam(period, theirs)
+		if l.heartbeatMonitor.isLate(theirs) {
+			l.postArriving(period)
+		}
+		l.window.Tick(l.heartbeatMonitor.isStuck())
+		l.announceQueued(silent)
+		l.postDetours()
 		l.checkStable(cfg.Clock())
 	}
 }
 
 // sendBeat writes a heartbeat. It bypasses the writer goroutine, which may be reading a slow journal. While another
 // write is in progress, the heartbeat queues with the volumes' messages.
-func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, jammed bool) {
-	var m wire.Message = &wire.Beat{Every: int64(period)}
-	if jammed {
-		m = &wire.Jammed{Every: int64(period)}
-	}
+func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration) {
+	m := &wire.Beat{Every: int64(period)}
 	select {
 	case l.writing <- struct{}{}:
 	default:
@@ -91,6 +89,7 @@ func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, jammed bo
 
 // onBeat notes the period of the peer's heartbeats.
 func (l *Link) onBeat(every int64) {
+	l.heartbeatMonitor.beaten.Store(true)
 	every = min(max(0, every), int64(beatMost))
 	if l.heartbeatMonitor.every.Swap(every) != every {
 		clock.Signal(l.repace)
@@ -127,19 +126,12 @@ func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
 	return is
 }
 
-// judgeJam tells the volumes if the link was jammed in the period that has just ended. It returns whether the peer must
-// be told too, since it cannot see how long its own heartbeats take.
-func (l *Link) judgeJam(period, every time.Duration) bool {
-	if l.version < wire.JammedVersion {
-		return false
+// postArriving tells the volumes that the peer's messages lie behind bytes that are still arriving.
+func (l *Link) postArriving(period time.Duration) {
+	for _, v := range l.users.list() {
+		v.Post(replica.Arriving{Peer: l.Peer(), Session: l.session, For: period})
+		l.prolongDetours(v)
 	}
-	inward, either := l.heartbeatMonitor.jam(period, every)
-	if either {
-		for _, v := range l.users.list() {
-			v.Post(replica.Jammed{Peer: l.Peer(), Session: l.session, For: period})
-		}
-	}
-	return inward
 }
 
 // postSilent tells volumes for how long the peer has been silent.

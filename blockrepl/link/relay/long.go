@@ -51,11 +51,12 @@ type longCall struct {
 type caller struct {
 	link *peer.Link
 	id   uint64
+	bulk bool // of the route
 }
 
 func (a caller) answer(m wire.Answer) {
 	m.ID = a.id
-	a.link.Send(0, &m)
+	send(a.link, &m, m.Body, a.bulk)
 }
 
 // askLong is ask without a time limit. Canceling ctx cancels the request on the peer.

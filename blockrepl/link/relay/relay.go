@@ -17,6 +17,7 @@
 //	forward.go  an operator's requests
 //	relay.go    sending and receiving both kinds
 //	long.go     requests without a time limit
+//	bulk.go     requests that carry a volume's data
 package relay
 
 import (
@@ -123,14 +124,14 @@ func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, allowe
 	id, reply := r.answers.Ask()
 	defer r.answers.Drop(id)
 	q.ID = id
-	l.Send(0, q)
+	send(l, q, q.Body, allowed.bulk)
 	select {
 	case a := <-reply:
 		return a, nil
 	case <-l.Done():
 		return nil, &NoReplyError{fmt.Errorf("the link to server %s broke before it answered", to)}
 	case <-ctx.Done():
-		return nil, &NoReplyError{fmt.Errorf("server %s has not answered: %w", to, ctx.Err())}
+		return nil, &NoReplyError{fmt.Errorf("server %s has not answered: %w", to, context.Cause(ctx))}
 	}
 }
 
@@ -195,7 +196,7 @@ func (r *Relay) serveFairly(ctx context.Context, from record.ServerID, h *handle
 
 // accept starts serving a peer's request, or rejects it.
 func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
-	back := caller{l, q.ID}
+	back := caller{link: l, id: q.ID}
 	q, identify := takeIdentity(q, l.Private())
 	reject := func(status int, text, next string) {
 		back.answer(*refuse(status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused}))
@@ -208,6 +209,7 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	if h != nil {
 		slots = h.slots
 		allowed = h.exemptions
+		back.bulk = h.bulk
 	}
 	if !l.Private() && !allowed.plain {
 		e := errNeedsTLS(r.cfg.Self)

@@ -34,6 +34,9 @@ type Route[Request, Answer any] struct {
 	// SkipsAdmit exempts the call from Config.Admit. It is for calls that, like replication, must work whenever
 	// there is a link.
 	SkipsAdmit bool
+	// Bulk is set if the requests or the answers carry a volume's data. They then share the link with the writes, in turns,
+	// while all other calls go ahead of those.
+	Bulk bool
 	// Parameter, for a GET route, names the one URL parameter that holds the whole request as JSON.
 	Parameter string
 
@@ -72,7 +75,7 @@ func (rt Route[Request, Answer]) Within(limit time.Duration) Route[Request, Answ
 func (rt Route[Request, Answer]) Call(ctx context.Context, r *Relay, to record.ServerID, q Request) (a Answer, err error) {
 	if rt.timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, rt.timeout)
+		ctx, cancel = untyped(rt).limit(ctx, r, to)
 		defer cancel()
 	}
 	if to == r.cfg.Self {
@@ -84,6 +87,14 @@ func (rt Route[Request, Answer]) Call(ctx context.Context, r *Relay, to record.S
 	}
 	err = untyped(rt).callPeer(ctx, r, to, q, &a)
 	return a, err
+}
+
+// limit applies the route's time limit to a call.
+func (rt untyped) limit(ctx context.Context, r *Relay, to record.ServerID) (context.Context, context.CancelFunc) {
+	if rt.Bulk && to != r.cfg.Self && r.cfg.Carry == nil {
+		return r.withinTransfer(ctx, to, rt.timeout)
+	}
+	return context.WithTimeout(ctx, rt.timeout)
 }
 
 // callPeer stores the peer's answer in the value that a points to.
@@ -161,11 +172,11 @@ func (rt untyped) register(r *Relay, local any, remote func(context.Context, Cal
 	r.handlers = append(r.handlers, &handler{rt.Path, rt.exemptions(), make(chan struct{}, routeInboundMax), local, remote})
 }
 
-// exemptions holds a route's flags Plain and SkipsAdmit, which exempt it from TLS and from Config.Admit. It is zero for an
-// operator's request.
-type exemptions struct{ plain, skipsAdmit bool }
+// exemptions holds a route's flags Plain, SkipsAdmit and Bulk, which exempt it from TLS, from Config.Admit, and from going
+// ahead of the writes. It is zero for an operator's request.
+type exemptions struct{ plain, skipsAdmit, bulk bool }
 
-func (rt untyped) exemptions() exemptions { return exemptions{rt.Plain, rt.SkipsAdmit} }
+func (rt untyped) exemptions() exemptions { return exemptions{rt.Plain, rt.SkipsAdmit, rt.Bulk} }
 
 // None is the request or the answer of a route that needs none.
 type None struct{}

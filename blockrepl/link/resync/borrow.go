@@ -43,16 +43,19 @@ func (m *Mender) borrow(ctx context.Context, l Transport, from, to record.Seq) (
 	}
 	timer := time.NewTimer(fetchTimeout)
 	defer timer.Stop()
-	for _, answer := range answers {
+	for len(recs) < len(answers) {
 		select {
-		case rec := <-answer:
+		case rec := <-answers[len(recs)]:
 			if rec == nil {
 				return recs, ErrNotKept
 			}
 			recs = append(recs, rec)
 			timer.Reset(fetchTimeout)
 		case <-timer.C:
-			return recs, errors.New("it does not answer")
+			if !l.Expects(m.tag) {
+				return recs, errors.New("it does not answer")
+			}
+			timer.Reset(fetchTimeout)
 		case <-l.Done():
 			return recs, errors.New("the link has ended")
 		case <-m.ctx.Done():

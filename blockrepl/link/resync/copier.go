@@ -49,6 +49,8 @@ type Task struct {
 	// AskBlocks sends the source a query about scattered extents. AskChanges asks it which blocks have changed.
 	AskBlocks  func(*wire.BlockQuery)
 	AskChanges func(context.Context, ChangeQuery) (ChangePage, error)
+	// Expects reports whether the source has answers that wait for the network.
+	Expects func() bool
 	// Record is this server's record of changed blocks. It may be nil.
 	Record *changes.Record
 	// Doubted is called in place of Failed if the resync cannot be limited to the blocks changed since Known, so that

@@ -56,15 +56,16 @@ type copying struct {
 
 // window is a part of the image that one query compares with the source.
 type window struct {
-	id       uint64
-	off, len int64 // the span from the start of the first extent to the end of the last
-	extents  []record.Extent
-	bytes    int64    // the total length of the extents
-	hashes   []uint64 // nil if the extents are known to differ
-	done     bool
-	endStep  func()
-	askedAt  replica.Time
-	source   *supplier // the server that was last asked for this window
+	id          uint64
+	off, len    int64 // the span from the start of the first extent to the end of the last
+	extents     []record.Extent
+	bytes       int64    // the total length of the extents
+	hashes      []uint64 // nil if the extents are known to differ
+	done        bool
+	endStep     func()
+	askedAt     replica.Time
+	silentSince replica.Time // askedAt, or when the source last had answers on their way
+	source      *supplier    // the server that was last asked for this window
 }
 
 // synced is the progress that an fsync makes durable.
@@ -92,7 +93,7 @@ func (c *copying) run() error {
 	}
 	c.slots = make(chan struct{}, inFlight)
 	c.saves = make(chan synced)
-	c.sources.list = []*supplier{{Helper: Helper{c.task.Ask, c.task.AskBlocks}}}
+	c.sources.list = []*supplier{{Helper: Helper{c.task.Ask, c.task.AskBlocks, c.task.Expects}}}
 	defer c.startProbingHelpers()()
 	g, ctx := errgroup.WithContext(c.ctx)
 	g.Go(func() error { return c.copyAll(ctx) })
@@ -323,6 +324,7 @@ func (c *copying) send(w *window, to *supplier) {
 		w.source.asked--
 	}
 	w.askedAt = c.now()
+	w.silentSince = w.askedAt
 	w.source = to
 	to.asked++
 	if len(w.extents) > 1 || w.hashes == nil {
@@ -333,11 +335,15 @@ func (c *copying) send(w *window, to *supplier) {
 }
 
 // repeat resends overdue queries, because an overloaded master drops them. A query that a helper has not answered in
-// time goes to the master, and that helper is not asked again.
+// time goes to the master, and that helper is not asked again. The time in which answers wait for the network does not count.
 func (c *copying) repeat() {
 	now := c.now()
 	for _, w := range c.windows {
-		if waited := now.Sub(w.askedAt); !w.done && (waited >= askAgain || w.source.helps && waited >= helperWait) {
+		switch waited := now.Sub(w.silentSince); {
+		case w.done:
+		case w.source.Expects():
+			w.silentSince = now
+		case waited >= askAgain, w.source.helps && waited >= helperWait:
 			c.sources.dismiss(w.source)
 			c.send(w, c.sources.choose(true))
 		}

@@ -72,7 +72,7 @@ func (v *target) fail(err error) {
 
 // task is one of the whole image, from a server that is asked by ask.
 func (v *target) task(size int64, ask func(*wire.HashQuery)) Task {
-	return Task{ResyncTask: replica.ResyncTask{ID: 7, To: masters.Server, Epoch: masters, Size: size, High: 1},
+	return Task{ResyncTask: replica.ResyncTask{ID: 7, To: masters.Server, Epoch: masters, Size: size, High: 1}, Expects: expectsNothing,
 		Ask: ask, Report: v.report, Failed: v.fail, Doubted: v.fail}
 }
 

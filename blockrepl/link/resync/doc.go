@@ -26,6 +26,7 @@ type Transport interface {
 	Peer() record.ServerID
 	Send(tag uint64, msg wire.Message) // queues a message about the volume with that tag; never blocks
 	Wait() time.Duration               // how long bytes have lately waited for the network
+	Expects(tag uint64) bool           // the peer has answers for that volume, which wait for the network
 	Close(reason string)
 	Done() <-chan struct{} // closed when the link has ended
 }

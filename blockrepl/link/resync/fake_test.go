@@ -43,6 +43,7 @@ func newLink(peer string, hear func(wire.Message)) *fakeTransport {
 func (l *fakeTransport) Peer() record.ServerID           { return l.peer }
 func (l *fakeTransport) Send(_ uint64, msg wire.Message) { l.hear(msg) }
 func (l *fakeTransport) Wait() time.Duration             { return 0 }
+func (l *fakeTransport) Expects(uint64) bool             { return false }
 func (l *fakeTransport) Done() <-chan struct{}           { return l.done }
 
 func (l *fakeTransport) Close(reason string) {
@@ -163,3 +164,5 @@ func newAnswerer(t *testing.T, s *source, im *image.Image) *Answerer {
 }
 
 func now() replica.Time { return replica.Time(time.Now().UnixNano()) }
+
+func expectsNothing() bool { return false }

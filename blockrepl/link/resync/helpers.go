@@ -29,6 +29,7 @@ import (
 type Helper struct {
 	Ask       func(*wire.HashQuery)
 	AskBlocks func(*wire.BlockQuery)
+	Expects   func() bool // Transport.Expects
 }
 
 // supplier is a server that a resync asks for blocks: the master or a helper. Only copying.walk uses asked and took.

@@ -22,6 +22,7 @@ type member struct {
 	applied record.Seq
 	doubts  repair.Set
 	delay   time.Duration
+	queues  bool // its link says that the answers are on their way
 	silent  bool // after its probe
 	leaves  bool // the epoch, during its first window
 	queries atomic.Int64
@@ -54,7 +55,7 @@ func (m *member) link(t *testing.T, im *image.Image, answers *Answers) Helper {
 			a.enqueue(l, q)
 		}
 	}
-	return Helper{func(q *wire.HashQuery) { ask(ofHashes(q)) }, func(q *wire.BlockQuery) { ask(ofBlocks(q)) }}
+	return Helper{func(q *wire.HashQuery) { ask(ofHashes(q)) }, func(q *wire.BlockQuery) { ask(ofBlocks(q)) }, func() bool { return m.queues }}
 }
 
 // The copy's base is 40, and the master is at 42. A helper that must not be used has other content.
@@ -78,6 +79,7 @@ func TestHelpersSupplyOnlyWhatTheyCanVouchFor(t *testing.T) {
 	}{
 		"a helper that is ahead":      {&member{}, &member{applied: 45}, windows / 4, windows * 3 / 4, 45},
 		"a distant one":               {&member{}, &member{applied: 40, delay: time.Second}, 1, inFlight, 42},
+		"one behind a full link":      {&member{}, &member{applied: 45, delay: helperWait + 1500*time.Millisecond, queues: true}, 1, inFlight, 45},
 		"one that is behind the base": {&member{}, &member{applied: 39}, 0, 0, 42},
 		"one that falls silent":       {&member{}, &member{applied: 42, silent: true}, 0, 0, 42},
 		"one that leaves the epoch":   {&member{}, &member{applied: 42, leaves: true}, 0, 0, 42},
@@ -102,7 +104,7 @@ func TestHelpersSupplyOnlyWhatTheyCanVouchFor(t *testing.T) {
 				if <-v.over; v.failed != nil {
 					t.Fatal(v.failed)
 				}
-				if got := v.progress[len(v.progress)-1].Applied; got != c.target || time.Since(began) > 2*helperWait {
+				if got := v.progress[len(v.progress)-1].Applied; got != c.target || time.Since(began) > 2*(helperWait+c.helper.delay) {
 					t.Errorf("records are replayed up to %d, want %d; the copy took %v", got, c.target, time.Since(began))
 				}
 			})

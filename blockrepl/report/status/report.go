@@ -103,7 +103,7 @@ func (d *Reporter) report(ctx context.Context, q *reportQuery) (client.Status, o
 	r.Server.UpSeconds = int64(use.Up.Seconds())
 	r.Server.FreeBytes = use.DataFree
 	r.SetLinks(d.server.Links())
-	finding.SetServer(&r.Server, slices.Concat(system, d.unusableDisks(), d.fullDisks(d.server.Host().All()), d.foundLogs()))
+	finding.SetServer(&r.Server, slices.Concat(system, d.fullLinks(), d.unusableDisks(), d.fullDisks(d.server.Host().All()), d.foundLogs()))
 	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
 		finding.AddToServer(&r.Server, finding.New(finding.FoundImage, why, finding.Advise("on %s: %v", st.Server, next)))
 	}

@@ -28,7 +28,7 @@ var copying = area{"blockrepl", []mutation{
 		{"c.hasDefects = len(defects) > 0", ""},
 	}},
 	{"wait for a silent helper", test("TestHelpersSupplyOnlyWhatTheyCanVouchFor"), edits{
-		{" || w.source.helps && waited >= helperWait", ""},
+		{", w.source.helps && waited >= helperWait", ""},
 	}},
 
 	// Restores.

@@ -16,7 +16,7 @@ import (
 // The routes on which a volume's servers call each other. ServeList serves ListRoute, and so on.
 var (
 	ListRoute    = relay.Route[ListQuery, client.VolumeSnapshots]{Path: "GET /v1/volumes/{name}/bookmarks?own"}
-	ReadRoute    = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past"}
+	ReadRoute    = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past", Bulk: true}
 	ZeroesRoute  = relay.Route[Range, int64]{Path: "GET /v1/volumes/{name}/zeroes"}
 	ChangesRoute = relay.Route[ChangesQuery, ChangesAnswer]{Path: "GET /v1/volumes/{name}/changes", Parameter: "q"}
 	RemovedRoute = relay.Route[RemovedQuery, RemovedAnswer]{Path: "GET /v1/volumes/{name}/changes-since-removed", Parameter: "q"}

@@ -12,7 +12,7 @@ import (
 
 // PageRoute fetches a page of a snapshot's blocks from a peer. Manager.ServePage serves it. Like a
 // resync, it works over every link.
-var PageRoute = relay.Route[Query, relay.Bytes]{Path: "/v1/volumes/{name}/bookmark-page", Plain: true}
+var PageRoute = relay.Route[Query, relay.Bytes]{Path: "/v1/volumes/{name}/bookmark-page", Plain: true, Bulk: true}
 
 // Query asks for the next blocks of a snapshot.
 type Query struct {

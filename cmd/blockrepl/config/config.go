@@ -46,6 +46,8 @@ type Config struct {
 	// whole host is silent, which would otherwise count as down sooner.
 	FixedTimeout bool          `toml:"-"`
 	IOTimeout    term.Duration `toml:"io_timeout"`
+	// CopyRate caps the data of background copies that this server sends to the others.
+	CopyRate Rate `toml:"copy_rate,omitzero"`
 
 	// These settings decide where copies of volumes are placed, and how they are replaced (healed): this server's
 	// location and tags, the most copies that move at once, and how far disks may be overcommitted. See heal.Settings.

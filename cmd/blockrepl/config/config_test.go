@@ -141,6 +141,7 @@ func TestConfigurationMistakesAreNamed(t *testing.T) {
 		{"timeout without unit", "cluster", "peer_timeout = \"2\"\ncluster", `duration "2": use a number with ms, s, m, h or d, such as "2s", "500ms" or "7d"`},
 		{"timeout that is a number", "cluster", "io_timeout = 60\ncluster", `key "io_timeout": duration "60": use a number with ms`},
 		{"timeout without quotes", "cluster", "peer_timeout = 2s # short\ncluster", `:2: put a number with a unit in quotes, such as "2s"`},
+		{"rate in bits or bytes", "cluster", "copy_rate = \"200Mb\"\ncluster", "it may mean bits or bytes"},
 		{"one address without brackets", `nbd     = [`, `nbd = "127.0.0.1:1" #`, `key "nbd": want a list`},
 		{"size without quotes", `size = "1GiB"`, `size = 1 GiB`, `:16: put a number with a unit in quotes, such as "2s" or "1GiB"`},
 		{"socket mode", "", "[nbd_socket]\nmode = \"rw\"\n", "want an octal number"},
@@ -182,6 +183,15 @@ name = "two"
 `)
 	if err != nil || len(cfg.Place) != 2 || len(cfg.Disks) != 2 || len(cfg.Hook.Command) != 1 || time.Duration(cfg.Hook.Timeout) != time.Second {
 		t.Errorf("got %+v, %v", cfg, err)
+	}
+}
+
+func TestCopyRateIsReadAsPeopleWriteIt(t *testing.T) {
+	for text, want := range map[string]Rate{`"20MiB/s"`: 20 << 20, `"20 MiB"`: 20 << 20, `"200Mbit"`: 25e6, `1048576`: 1 << 20, `"off"`: 0} {
+		cfg, err := parsed(t, "copy_rate = "+text+"\n"+goodConfig)
+		if err != nil || cfg.CopyRate != want {
+			t.Errorf("%s: got %d, %v; want %d", text, cfg.CopyRate, err, want)
+		}
 	}
 }
 

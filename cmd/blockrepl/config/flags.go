@@ -50,6 +50,7 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "log-level", EnvVars: Env("LOG_LEVEL"), Usage: "`debug`, info, warn or error (default: info)"},
 		&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "peer-timeout", EnvVars: Env("PEER_TIMEOUT"), Usage: "`TIME` after which a silent server counts as down (default: 2s, and from 0.5s if its whole host is silent)"}},
 		&cmdline.DurationFlag{DurationFlag: cli.DurationFlag{Name: "io-timeout", EnvVars: Env("IO_TIMEOUT"), Usage: "`TIME` a request waits for a master before its connection is closed (default: 1m)"}},
+		&cli.StringFlag{Name: "copy-rate", EnvVars: Env("COPY_RATE"), Usage: "send background copies to other servers at `RATE` at most, as 20MiB/s or 200Mbit (default: off)"},
 		&cli.StringFlag{Name: "nbd-tls", EnvVars: Env("NBD_TLS"), Usage: "TLS for NBD clients: `off`, allow or require (default: off)"},
 		&cli.StringFlag{Name: "nbd-tls-certificates", EnvVars: Env("NBD_TLS_CERTIFICATES"), Usage: "`DIR` with ca-cert.pem, server-cert.pem, server-key.pem"},
 		&cli.StringFlag{Name: "peer-tls-certificates", EnvVars: Env("PEER_TLS_CERTIFICATES"), Usage: "`DIR` with ca-cert.pem, server-cert.pem, server-key.pem, for TLS between servers"},
@@ -105,6 +106,13 @@ func (c *Config) overrideLists(ctx *cli.Context) error {
 			return term.Usagef("--overcommit %q: want a number, such as 1.5", text)
 		}
 		c.Overcommit = limit
+	}
+	if text := ctx.String("copy-rate"); text != "" {
+		rate, err := ParseRate(text)
+		if err != nil {
+			return term.Usagef("--copy-rate: %w", err)
+		}
+		c.CopyRate = rate
 	}
 	if text := ctx.String("tags"); text != "" {
 		c.Tags = parse.List(text)

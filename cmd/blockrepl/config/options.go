@@ -26,6 +26,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 		Peers:       string(c.Peers),
 		PeerTimeout: time.Duration(c.PeerTimeout),
 		IOTimeout:   time.Duration(c.IOTimeout),
+		CopyRate:    int64(c.CopyRate),
 		TLS:         peers,
 		Door:        c.Door,
 		Insecure:    c.Insecure,

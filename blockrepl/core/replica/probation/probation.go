@@ -152,6 +152,14 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 	return failed
 }
 
+// Excuse restarts the timing of a record that still waits for a full link. That does not hold for a server that the operator
+// has excluded, because its link may be the reason.
+func (a *Account) Excuse(now time.Duration) {
+	if !a.KeptOut {
+		a.timedSince = now
+	}
+}
+
 // begin starts or restarts the probation.
 func (a *Account) begin(s *Seen) {
 	a.At = OnProbation

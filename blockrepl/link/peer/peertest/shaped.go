@@ -1,40 +1,57 @@
 package peertest
 
 import (
+	"cmp"
 	"context"
 	"net"
+	"slices"
 	"sync"
+	"syscall"
 	"time"
 )
 
-const (
-	// socketBytes is how many bytes a shaped connection takes before Write waits.
-	socketBytes = 4 << 20
-	// segmentBytes is how many bytes a connection sends before the others of its host have their turn.
-	segmentBytes = 16 << 10
-)
+// socketBytes is the default of Shaped.SocketBytes, and the most that Linux gives a connection's sender.
+const socketBytes = 4 << 20
 
-// Shaped is a network in memory in which all connections of a host share an uplink of limited speed. A host's name is
-// the address at which it listens. The zero value has no hosts.
+// Shaped is a network in memory in which all connections of a host share an uplink and a downlink of limited speed. A
+// host's name is the address at which it listens. The zero value has no hosts.
+//
+// Bytes go this way, in segments of a few milliseconds:
+//
+//	Write → send buffer → the sender's uplink → the receiver's downlink → delay → receive buffer → Read
+//
+// Nothing is lost or sent twice, except by Cut, so the bytes that a host counts are those that its programs have written.
 type Shaped struct {
+	// SocketBytes is the size of each connection's send buffer, and of its receive buffer. Write waits while the send
+	// buffer is full. 0 means 4 MiB. It must be set before the first connection.
+	SocketBytes int
+
 	net Net
 
-	mu    sync.Mutex
+	mu    sync.Mutex // guards the fields below, and all hosts, shapers and streams
 	hosts map[string]*Host
+	conns []*Connection // that at least one end has open
 	cut   map[[2]string]bool
 	extra map[[2]string]int // segments that a connection sends in its turn, beyond the first
 }
 
 // Host is one host's peer.Net.
 type Host struct {
-	s    *Shaped
-	name string
-	turn chan struct{} // capacity 1; held while a segment leaves
-
-	rate, sent int64 // guarded by s.mu
+	s        *Shaped
+	name     string
+	up, down shaper
+	delay    time.Duration
+	paused   bool
+	killed   bool
 }
 
-// Host returns a host, which is new unless it has been asked for before. A new one sends at any speed.
+// Connection is a connection between two hosts, as an observer of the network sees it.
+type Connection struct {
+	From, To string // From has dialled
+	ends     [2]*shapedConn
+}
+
+// Host returns a host, which is new unless it has been asked for before. A new one sends and receives at any speed.
 func (s *Shaped) Host(name string) *Host {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -42,7 +59,7 @@ func (s *Shaped) Host(name string) *Host {
 		s.hosts, s.cut, s.extra = map[string]*Host{}, map[[2]string]bool{}, map[[2]string]int{}
 	}
 	if s.hosts[name] == nil {
-		s.hosts[name] = &Host{s: s, name: name, turn: make(chan struct{}, 1)}
+		s.hosts[name] = &Host{s: s, name: name, up: shaper{mu: &s.mu}, down: shaper{mu: &s.mu}}
 	}
 	return s.hosts[name]
 }
@@ -61,18 +78,86 @@ func (s *Shaped) Favour(from, to string, times int) {
 	s.extra[[2]string{from, to}] = times - 1
 }
 
-// SetRate sets how many bytes the host sends in a second.
+// Connections returns the connections that neither end has closed.
+func (s *Shaped) Connections() []*Connection {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(s.conns), func(c *Connection) bool { return c.ends[0].out.closed || c.ends[1].out.closed })
+}
+
+// SetRate sets how many bytes the host sends in a second. 0 means any number.
 func (h *Host) SetRate(rate int64) {
 	h.s.mu.Lock()
 	defer h.s.mu.Unlock()
-	h.rate = rate
+	h.up.rate = rate
+}
+
+// SetRates sets how many bytes the host sends, and how many it receives, in a second. 0 means any number.
+func (h *Host) SetRates(up, down int64) {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	h.up.rate, h.down.rate = up, down
+}
+
+// SetQueue gives the host's uplink and its downlink each a queue that holds the bytes of that much time, as a modem has.
+// The bytes of all connections wait there in the order of their arrival, so a busy connection delays a quiet one.
+func (h *Host) SetQueue(d time.Duration) {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	h.up.holds, h.down.holds = d, d
+}
+
+// SetDelay sets how long bytes travel between the host and the middle of the network, each way.
+func (h *Host) SetDelay(d time.Duration) {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	h.delay = d
+}
+
+// Pause holds back the bytes to and from the host until Resume, as if the host hung or had lost its power. Nobody is
+// told, and send buffers fill up. Bytes that have left their send buffer still arrive.
+func (h *Host) Pause() {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	h.paused = true
+}
+
+// Resume ends a Pause.
+func (h *Host) Resume() {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	h.paused = false
+	for _, c := range h.s.conns {
+		c.ends[0].out.advanceLocked()
+		c.ends[1].out.advanceLocked()
+	}
+}
+
+// Kill resets the host's connections and refuses new ones, as its kernel does once the program has been killed.
+func (h *Host) Kill() {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	h.killed = true
+	for _, c := range h.s.conns {
+		if c.From == h.name || c.To == h.name {
+			c.ends[0].out.resetLocked()
+			c.ends[1].out.resetLocked()
+		}
+	}
 }
 
 // Sent returns how many bytes have left the host.
 func (h *Host) Sent() int64 {
 	h.s.mu.Lock()
 	defer h.s.mu.Unlock()
-	return h.sent
+	return h.up.passed
+}
+
+// Received returns how many bytes have reached the host.
+func (h *Host) Received() int64 {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	return h.down.passed
 }
 
 // Listen is part of peer.Net.
@@ -80,107 +165,37 @@ func (h *Host) Listen(ctx context.Context, addr string) (net.Listener, error) {
 	return h.s.net.Listen(ctx, addr)
 }
 
-// Dial is part of peer.Net.
+// Dial is part of peer.Net. It takes a round trip, and gets no answer if it begins while either host is paused.
 func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	return h.s.net.dial(ctx, addr, func() (net.Conn, net.Conn) {
-		ours, theirs := net.Pipe()
-		return h.shape(ours, addr), h.s.Host(addr).shape(theirs, h.name)
-	})
-}
-
-// shapedConn is one end of a connection. It is a peer.Backlogger.
-type shapedConn struct {
-	net.Conn
-	host    *Host
-	to      string
-	ended   chan struct{} // closed when err is set
-	changed sync.Cond     // on the network's mu, which guards the fields below
-
-	unsent []byte
-	err    error
-}
-
-func (h *Host) shape(end net.Conn, to string) net.Conn {
-	c := &shapedConn{Conn: end, host: h, to: to, ended: make(chan struct{})}
-	c.changed.L = &h.s.mu
-	go c.runSender()
-	return c
-}
-
-func (c *shapedConn) Write(p []byte) (int, error) {
-	c.changed.L.Lock()
-	defer c.changed.L.Unlock()
-	for c.err == nil && len(c.unsent) >= socketBytes {
-		c.changed.Wait()
-	}
-	if c.err != nil {
-		return 0, c.err
-	}
-	c.unsent = append(c.unsent, p...)
-	c.changed.Broadcast()
-	return len(p), nil
-}
-
-func (c *shapedConn) Backlog() (unsent, rate int64) {
-	c.changed.L.Lock()
-	defer c.changed.L.Unlock()
-	return int64(len(c.unsent)), c.host.rate
-}
-
-func (c *shapedConn) Close() error {
-	c.fail(net.ErrClosed)
-	return c.Conn.Close()
-}
-
-func (c *shapedConn) fail(err error) {
-	c.changed.L.Lock()
-	defer c.changed.L.Unlock()
-	if c.err == nil {
-		c.err = err
-		close(c.ended)
-	}
-	c.changed.Broadcast()
-}
-
-// runSender moves the written bytes to the other end, until the connection fails or is closed.
-func (c *shapedConn) runSender() {
-	for {
-		segment, takes, lost := c.nextSegment()
-		if segment == nil {
-			return
+	to := h.s.Host(addr)
+	h.s.mu.Lock()
+	roundTrip, silent, refused := 2*(h.delay+to.delay), h.paused || to.paused, h.killed || to.killed
+	h.s.mu.Unlock()
+	if silent || roundTrip > 0 {
+		var answer <-chan time.Time
+		if !silent {
+			answer = time.After(roundTrip)
 		}
-		c.host.turn <- struct{}{}
 		select {
-		case <-time.After(takes):
-		case <-c.ended:
-		}
-		<-c.host.turn
-		if lost {
-			continue
-		}
-		if _, err := c.Conn.Write(segment); err != nil {
-			c.fail(err)
+		case <-answer:
+		case <-ctx.Done():
+			return nil, ctx.Err()
 		}
 	}
+	if refused {
+		return nil, &net.OpError{Op: "dial", Net: "memory", Err: syscall.ECONNREFUSED}
+	}
+	return h.s.net.dial(ctx, addr, func() (net.Conn, net.Conn) { return h.s.connect(h, to) })
 }
 
-// nextSegment waits for bytes to send. It returns nil once the connection has ended.
-func (c *shapedConn) nextSegment() (segment []byte, takes time.Duration, lost bool) {
-	h := c.host
-	c.changed.L.Lock()
-	defer c.changed.L.Unlock()
-	for c.err == nil && len(c.unsent) == 0 {
-		c.changed.Wait()
-	}
-	if c.err != nil {
-		return nil, 0, false
-	}
-	n := min(len(c.unsent), segmentBytes*(1+h.s.extra[[2]string{h.name, c.to}]))
-	segment, c.unsent = c.unsent[:n], c.unsent[n:]
-	c.changed.Broadcast()
-	h.sent += int64(n)
-	if h.rate > 0 {
-		takes = time.Duration(n) * time.Second / time.Duration(h.rate)
-	}
-	return segment, takes, h.s.cut[[2]string{h.name, c.to}]
+// connect returns the two ends of a new connection.
+func (s *Shaped) connect(from, to *Host) (net.Conn, net.Conn) {
+	size := cmp.Or(s.SocketBytes, socketBytes)
+	there, back := newStream(from, to, size), newStream(to, from, size)
+	c := &Connection{From: from.name, To: to.name}
+	c.ends = [2]*shapedConn{{of: c, in: back, out: there}, {of: c, in: there, out: back}}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.conns = append(s.conns, c)
+	return c.ends[0], c.ends[1]
 }
