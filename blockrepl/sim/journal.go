@@ -212,7 +212,7 @@ func (j *journal) saved() saved.Start {
 			hole = false
 		}
 		s.Sums = append(s.Sums, rec.Sum)
-		if q > c.clientMap.AsOf && (rec.Kind == record.KindMark || rec.Kind == record.KindResize) {
+		if q > c.clientMap.AsOf && !rec.Kind.ChangesImage() {
 			s.Marks = append(s.Marks, rec)
 		}
 	}

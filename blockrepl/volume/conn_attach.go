@@ -42,6 +42,8 @@ type Trail struct {
 	// attachment's route. It is set only for a client that cannot connect elsewhere, so any newer attachment of the
 	// client on these servers is the door's own.
 	Unsure []record.ServerID
+	// View is the commit number at the client's first read of data, if it had not attached by then; see writers/view.go.
+	View record.Seq `json:",omitempty"`
 	// Handshake and First are set for Attach. Handshake is the moment at which the client opened its connection. First
 	// is nil once the client has attached.
 	Handshake writers.Handshake `json:",omitzero"`
@@ -106,6 +108,7 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 		if !t.Handshake.IsZero() {
 			v.rep.SetHandshake(c.id, t.Handshake)
 		}
+		v.rep.SetView(c.id, t.View)
 		j := epochs.Journal{Epochs: *v.published.epochs.Load(), Last: v.Position().Seq}
 		return t.check(c.info.Identity, j, rival, v.rep.LastAttached(RollbackIdentity))
 	})

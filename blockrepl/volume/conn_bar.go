@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: conn_open.go, doors, and the command `volume admit`. Does: keeps a barred client from writing, lifts its
@@ -92,9 +93,11 @@ func (v *Volume) Admit(ctx context.Context, identity string, inherited writers.I
 	return barred, max(clients.HighestToken(identity), inherited.Lowest), err
 }
 
-// Arrive commits the arrival of a client whose connection was opened at h, unless the client map knows of the client.
-func (v *Volume) Arrive(ctx context.Context, info ClientInfo, h writers.Handshake) error {
+// Arrive commits the arrival of a client whose connection was opened at h, unless the client map knows of the client
+// and its view.
+func (v *Volume) Arrive(ctx context.Context, info ClientInfo, h writers.Handshake, view record.Seq) error {
 	a := info.arrival(h)
+	a.View = view
 	clients, err := v.ClientMap(ctx)
 	if err != nil || clients.Knows(*a) {
 		return err

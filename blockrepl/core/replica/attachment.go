@@ -22,6 +22,7 @@ type attachment struct {
 	stays     bool              // see Open.Stays
 	broken    bool              // the connection that ended last did not disconnect cleanly
 	handshake writers.Handshake // of the connection that attaches
+	view      record.Seq        // see writers.MarkPayload.View
 	since     record.Seq        // the lowest generation that did not exist when the client began; see writers.Tenure
 	// gen is the attachment's generation: the number of its attach record, or 0 until that record is applied here.
 	// Invariant: once it is set, attaching is false and pending is empty, unless passive is set.
@@ -123,7 +124,7 @@ func (r *Replica) mark(m writers.MarkPayload, a *attachment, gen uint64) *Op {
 // attach routes an attach record for a, unless one is in flight or the client has lost the volume. The number of that
 // record becomes the attachment's generation.
 func (r *Replica) attach(a *attachment, fence record.Seq) {
-	m := writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route, Handshake: a.handshake, Stays: a.stays}
+	m := writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route, Handshake: a.handshake, View: a.view, Stays: a.stays}
 	if !a.attaching && (a.internal || r.guard(a, &m)) {
 		a.attaching = true
 		a.passive = fence != 0 && r.clientMaps.Numbered.AttachesPassively(a.identity)

@@ -22,6 +22,13 @@ func (r *Replica) SetHandshake(conn uint64, h writers.Handshake) {
 	}
 }
 
+// SetView sets the view that the connection's attach record will carry.
+func (r *Replica) SetView(conn uint64, view record.Seq) {
+	if a := r.attachmentOf(conn); a != nil {
+		a.view = view
+	}
+}
+
 // Overtaken reports whether a connection that was opened after h has attached; see writers.ClientMap.Overtaken.
 func (r *Replica) Overtaken(c writers.Tenure, h writers.Handshake) bool {
 	c.Identity = writers.Identity(c.Identity)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -30,7 +29,7 @@ func TestClientMapIncludesEntriesUnreadableAtStart(t *testing.T) {
 	}
 	c.pass(3 * time.Second)
 	for _, rec := range a.log {
-		if _, ok := writers.ChangeOf(rec); ok {
+		if rec.Kind == record.KindMark || rec.Kind == record.KindResize {
 			a.bad = append(a.bad, rec.Seq)
 		}
 	}

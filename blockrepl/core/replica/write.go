@@ -178,7 +178,7 @@ func (r *Replica) admissible(rec *record.Record) (wire.Code, health.Reason) {
 	return 0, health.Reason{}
 }
 
-// admissibleMark validates an attach record. An outdated token is always rejected. The holder's identity may
+// admissibleMark validates an attach record. An outdated token or view is rejected. The holder's identity may
 // attach again. Another identity may attach if the volume is shared or free, if it requests a takeover, or if
 // the holder's server is away.
 func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) {
@@ -215,6 +215,9 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	}
 	if r.hard.State.Shared || m.Takeover {
 		return 0, health.Reason{}
+	}
+	if r.clientMaps.Numbered.HasOutdatedView(&m, r.last.Seq) {
+		return wire.CodeHeld, health.Fact(health.WhyOutdatedView, health.Name(m.Identity))
 	}
 	if h := r.clientMaps.Numbered.Holder(); h != nil && h.Identity != m.Identity && !r.away(h.Server) {
 		return wire.CodeHeld, health.Fact(health.WhyHolder, health.Name(h.Identity), h.Server)

@@ -35,8 +35,8 @@ func (d *Disk) announce() <-chan struct{} {
 	return tried
 }
 
-// arrive announces a new client before its first read. It waits only briefly, because a client must be able to connect to
-// a volume that cannot commit.
+// arrive announces a new client, or its view, before the client reads. It waits only briefly, because a client must be
+// able to read a volume that cannot commit.
 func (d *Disk) arrive() {
 	if d.isUnattachedWriter() {
 		select {
@@ -48,7 +48,8 @@ func (d *Disk) arrive() {
 
 func (d *Disk) tell(ctx context.Context, q Question) error {
 	r := d.request
-	_, layout := d.group.current()
+	trail, layout := d.group.current()
+	r.View = trail.View
 	_, err := d.door.Query(ctx, &r, layout, q)
 	return err
 }

@@ -41,6 +41,7 @@ type Disk struct {
 	lastNoWait        atomic.Pointer[moment] // the latest time at which no write was waiting in this door (rule D4)
 	openedAt          record.Seq             // the volume's position at the client's handshake; 0 after a restart of this server
 	leaves            atomic.Bool            // the client is disconnecting cleanly
+	lacksView         atomic.Bool            // the next read of data notes the client's view (rule D12)
 	outlived          atomic.Bool            // the client has ended a later connection of the group, so it may have abandoned this one
 	former            []record.ServerID      // the members at which an upstream has broken; owned by the goroutine run
 
@@ -122,6 +123,7 @@ func (d *Door) newDisk(ctx context.Context, r Request, c Client, patient bool, o
 // start serves the client on its first upstream.
 func (d *Disk) start(l *upstream) {
 	d.upstream.Store(l)
+	d.awaitView()
 	d.lastNoWait.Store(&moment{time: time.Now(), seq: l.Position().Seq})
 	d.wg.Go(d.run)
 	d.wg.Go(d.watch)
@@ -160,7 +162,7 @@ func (d *Disk) closed() error { return fmt.Errorf("%w: %v", nbd.ErrHang, context
 // ReadNow implements nbd.NowReader.
 func (d *Disk) ReadNow(p []byte, off int64) (bool, error) {
 	l := d.upstream.Load()
-	if l.now == nil || l.ctx.Err() != nil {
+	if l.now == nil || l.ctx.Err() != nil || d.needsView(p, off) {
 		return false, nil
 	}
 	done, err := l.now.ReadNow(p, off)
@@ -173,7 +175,7 @@ func (d *Disk) ReadNow(p []byte, off int64) (bool, error) {
 
 // ReadAt implements nbd.Disk.
 func (d *Disk) ReadAt(_ context.Context, p []byte, off int64) error {
-	return d.retry(func(l *upstream) error { return l.ReadAt(l.ctx, p, off) })
+	return d.retry(func(l *upstream) error { return d.read(l, p, off) })
 }
 
 // Distant reports whether reads currently go to another server, so that the NBD server should use StartRead. It
@@ -191,7 +193,7 @@ func (d *Disk) QueueRead(p []byte, off int64, done func(error), sendReplies func
 	d.started.Add(1)
 	rd := read{into: p, off: off, done: done, disk: d, sendReplies: sendReplies}
 	l := d.upstream.Load()
-	if r, ok := l.Upstream.(*remote); ok && l.ctx.Err() == nil {
+	if r, ok := l.Upstream.(*remote); ok && l.ctx.Err() == nil && !d.needsView(p, off) {
 		r.startRead(rd)
 	} else {
 		d.repeatRead(rd)
@@ -219,7 +221,7 @@ func (d *Disk) readReturned(rd read, err error) {
 // repeatRead starts a goroutine that tries a read on one upstream after another.
 func (d *Disk) repeatRead(rd read) {
 	d.wg.Go(func() {
-		rd.done(d.repeat(func(l *upstream) error { return l.ReadAt(l.ctx, rd.into, rd.off) }))
+		rd.done(d.repeat(func(l *upstream) error { return d.read(l, rd.into, rd.off) }))
 		if rd.sendReplies != nil {
 			rd.sendReplies()
 		}

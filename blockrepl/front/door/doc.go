@@ -9,6 +9,7 @@
 //	group.go     the connections of one client, which move together
 //	repeats.go   recognizes a write that QEMU has repeated on a later connection
 //	arrival.go   announces a client that has not written yet
+//	view.go      notes when that client first reads data
 //	departure.go tells the volume that a client has left
 //	origin.go    keeps two clients with one default name apart
 //	search.go    chooses a member
@@ -51,6 +52,8 @@
 //     before it writes.
 //   - D11. Of a door's clients that share a default name, only one writes. That covers all clients on the door's host,
 //     because their default name ends in the server's id. On a shared volume, a process of rule D10 has a name of its own.
+//   - D12. The first request to attach of a client with a token and an arrival names the commit number at the client's
+//     first read past the first sector. It fails if another client has written since.
 //
 // A door resumes by the volume's id, and only at a member whose journal includes the client's last completed
 // write. So it follows neither a reused name nor the other side of a split brain.

@@ -48,6 +48,8 @@ type Request struct {
 	Watched bool `json:",omitempty"`
 	// Departure goes with AskRelease.
 	Departure *volume.Departure `json:",omitempty"`
+	// View goes with AskArrive; see volume.Trail.View.
+	View record.Seq `json:",omitempty"`
 	// Handshake is the moment at which the client opened its connection. It is zero for the first upstream.
 	Handshake writers.Handshake `json:",omitzero"`
 

@@ -139,6 +139,18 @@ func (g *group) advance(at epochs.Point) {
 	}
 }
 
+// noteView stores the client's view, and reports whether it is the first. Of concurrent reads, the earliest counts.
+func (g *group) noteView(at epochs.Point) (first bool) {
+	g.advance(at) // the number means nothing at a member with another history
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	first = g.trail.View == 0
+	if first || at.Seq < g.trail.View {
+		g.trail.View = at.Seq
+	}
+	return first
+}
+
 func (g *group) setLayout(l Layout) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

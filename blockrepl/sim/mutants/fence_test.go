@@ -4,6 +4,7 @@ const (
 	delayedFirstWrites = "TestDelayedFirstWriteNeverWins"
 	lateWriters        = "TestPathsAndMigrationTargetsMayWriteLate"
 	barredNames        = "TestDisplacedNameIsBarredUntilItIsAdmitted"
+	secondStarts       = "TestSecondStarts"
 )
 
 // fixedNames holds the rules that fence clients with a fixed export name, such as QEMU and nbd-client.
@@ -72,6 +73,16 @@ var fixedNames = area{"blockrepl", []mutation{
 	}},
 	{"leave no bars on the name of a removed volume", test("TestBarsPassToTheNextVolumeOfTheName"), edits{
 		{"l.leaveBars(ctx, &d, d.Names(), l.cutOff(ctx, &d, &at, skip))", ""},
+	}},
+
+	{"let a client with an outdated view attach", test(secondStarts), edits{
+		{"if r.clientMaps.Numbered.HasOutdatedView(&m, r.last.Seq) {", "if false {"},
+	}},
+	{"forget a view with its connection", test(secondStarts), edits{
+		{"now.outdates(m.View) || now.outdates(arrival.View)", "now.outdates(m.View) || arrival.View == 1<<63"},
+	}},
+	{"take the first sector for data", test(secondStarts), edits{
+		{"off+int64(len(p)) > probedBytes", "off+int64(len(p)) > 0"},
 	}},
 
 	{"begin a tenure without a master", test("TestTenureBeginsOnlyUnderAMaster"), edits{

@@ -188,7 +188,7 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 			first = false
 			hole = false
 			s.Sums = append(s.Sums, rec.Sum)
-			if rec.Seq > s.ClientMap.AsOf && (rec.Kind == record.KindMark || rec.Kind == record.KindResize) {
+			if rec.Seq > s.ClientMap.AsOf && !rec.Kind.ChangesImage() {
 				s.Marks = append(s.Marks, rec)
 			}
 			if rec.Seq > s.Hard.Checkpoint {

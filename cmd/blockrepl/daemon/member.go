@@ -138,7 +138,7 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 	case (q == door.AskArrive || q == door.AskDepart || q == door.AskRelease) && info.ReadOnly:
 		err = fmt.Errorf("%w: %w", nbd.ErrNotPermitted, errRevoked)
 	case q == door.AskArrive:
-		err = v.Arrive(ctx, info, r.Handshake)
+		err = v.Arrive(ctx, info, r.Handshake, r.View)
 	case q == door.AskDepart:
 		err = v.Depart(ctx, info, r.Handshake)
 	case q == door.AskRelease && r.Departure != nil:

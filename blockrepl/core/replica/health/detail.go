@@ -128,6 +128,7 @@ var (
 	WhyExtent        = worded("extent", "the range {0} is outside the volume, which has {1} bytes")
 	WhyClientBarred  = worded("client-barred", "client {0} is barred, because a takeover or a command has cut it off")
 	WhyOldToken      = worded("old-token", "token {0} is older than {1}")
+	WhyOutdatedView  = worded("outdated-view", "another client has written since client {0} began to read")
 	WhyHolder        = worded("holder", "client {0} holds the volume through server {1}")
 	WhyShrinks       = worded("shrinks", "the volume has {0} bytes; shrinking would cut off data")
 )

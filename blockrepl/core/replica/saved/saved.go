@@ -19,8 +19,8 @@ type Start struct {
 	Last      record.Pos // the journal's end
 	ClientMap writers.ClientMap
 	Memory    []wire.Memory
-	// Marks are the journal's records above ClientMap.AsOf that change the client map, in ascending order. They are
-	// marks (control records) and resizes.
+	// Marks are the journal's records above ClientMap.AsOf that do not change the image, in ascending order. The client
+	// map takes every other record for a write.
 	Marks []*record.Record
 	// Missed lists the unreadable records above ClientMap.AsOf, in ascending order. Their effect on the client map is
 	// reported when they are applied.

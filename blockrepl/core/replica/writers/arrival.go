@@ -1,6 +1,11 @@
 package writers
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
 
 // A client attaches with its first write, but it can hold a cache long before that. After a live migration a VM may keep
 // a file system mounted for days without a write. If its host hangs, no server that answers knows of the VM. So a client
@@ -11,7 +16,7 @@ const (
 	// arrivalsMax bounds ClientMap.Arrivals. The oldest is forgotten.
 	arrivalsMax = 64
 	// arrivalBytes bounds the size of an Arrival as JSON.
-	arrivalBytes = entryBytes + escapeBytes*identityMax
+	arrivalBytes = 2*entryBytes + escapeBytes*identityMax
 )
 
 // Arrival is a writable connection that has neither attached nor disconnected cleanly.
@@ -19,13 +24,34 @@ type Arrival struct {
 	Identity  string    `json:"identity"`
 	Token     uint64    `json:"token,omitempty"`
 	Handshake Handshake `json:"handshake"`
+	// View is 0 until the client has read data; see view.go. Invariant: all arrivals of a client have the same View.
+	View record.Seq `json:"view,omitempty"`
+}
+
+// isOf reports whether a belongs to the client with this identity and token. Only a token shows that.
+func (a Arrival) isOf(identity string, token uint64) bool {
+	return a.Identity == identity && a.Token == token && token != 0
+}
+
+func (a Arrival) isSameConnection(o Arrival) bool {
+	return a.Identity == o.Identity && a.Token == o.Token && a.Handshake == o.Handshake
+}
+
+// ArrivalOf returns the oldest arrival of the client with this identity and token.
+func (t *ClientMap) ArrivalOf(identity string, token uint64) (_ Arrival, found bool) {
+	for _, a := range t.Arrivals {
+		if a.isOf(identity, token) {
+			return a, true
+		}
+	}
+	return Arrival{}, false
 }
 
 // Knows reports whether announcing a would add nothing, because a is listed, or its client has attached.
 func (t *ClientMap) Knows(a Arrival) bool {
-	switch {
-	case slices.Contains(t.Arrivals, a):
-		return true
+	switch i := slices.IndexFunc(t.Arrivals, a.isSameConnection); {
+	case i >= 0:
+		return a.View == 0 || t.Arrivals[i].View != 0
 	case a.Token != 0:
 		return a.Token <= t.Token(a.Identity)
 	}
@@ -62,12 +88,26 @@ func (t *ClientMap) Expected() (identities []string) {
 // noteArrivals applies the arrival and the departure in b.
 func (t *ClientMap) noteArrivals(b *Bars) {
 	if a := b.Arrives; a != nil && len(a.Identity) <= identityMax && !t.Knows(*a) {
-		t.Arrivals = append(slices.Clip(t.Arrivals), *a)
-		t.trimArrivals()
+		t.arrive(*a)
 	}
 	if b.Departs != nil {
-		t.takeArrivals(func(a Arrival) bool { return a == *b.Departs })
+		t.takeArrivals(b.Departs.isSameConnection)
 	}
+}
+
+// arrive lists a connection. Its client keeps the first view that it has had, because its cache outlasts a connection.
+func (t *ClientMap) arrive(a Arrival) {
+	first, _ := t.ArrivalOf(a.Identity, a.Token)
+	t.Arrivals = slices.Clone(t.Arrivals)
+	if !slices.ContainsFunc(t.Arrivals, a.isSameConnection) {
+		t.Arrivals = append(t.Arrivals, a)
+	}
+	for i := range t.Arrivals {
+		if o := &t.Arrivals[i]; o.isOf(a.Identity, a.Token) {
+			o.View = cmp.Or(first.View, a.View)
+		}
+	}
+	t.trimArrivals()
 }
 
 // trimArrivals keeps the arrivals within the bytes that the entries leave free. They evict no entry, because every release must

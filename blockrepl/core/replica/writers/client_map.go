@@ -31,13 +31,15 @@ const (
 
 // ClientMap holds a volume's attached clients and its size, as of record number AsOf.
 type ClientMap struct {
-	AsOf     record.Seq
-	Size     int64     // bytes
-	Entries  []Entry   // ascending by Identity
-	Rollback *Rollback `json:"Back,omitempty"` // nil: no rollback is in progress
-	Standby  *Standby  `json:",omitempty"`     // nil unless a mark (control record) has set a standby state
-	Fills    *Fills    `json:",omitempty"`
-	Breaks   Breaks    `json:",omitempty"`
+	AsOf record.Seq
+	Size int64 // bytes
+	// Written is the number of the newest record through AsOf that has changed the image, or 0 if none is known.
+	Written  record.Seq `json:",omitempty"`
+	Entries  []Entry    // ascending by Identity
+	Rollback *Rollback  `json:"Back,omitempty"` // nil: no rollback is in progress
+	Standby  *Standby   `json:",omitempty"`     // nil unless a mark (control record) has set a standby state
+	Fills    *Fills     `json:",omitempty"`
+	Breaks   Breaks     `json:",omitempty"`
 	// Passive lists the generations of the entries whose clients have attached passively, and have never written. The
 	// slice is immutable.
 	Passive []record.Seq `json:",omitempty"`
@@ -84,6 +86,8 @@ type MarkPayload struct {
 	// Fence, if not 0, makes the attachment conditional: the master rejects it if a competing attachment
 	// (ClientMap.Rival) has generation Fence or a later one. A delayed request therefore cannot displace its successor.
 	Fence record.Seq `json:"fence,omitempty"`
+	// View, if not 0, is the commit number at the client's first read of data; see view.go.
+	View record.Seq `json:"view,omitempty"`
 	// Route identifies an attach request from a door (proxy), so that the door recognizes its attachment after losing
 	// the answer.
 	Route uint64 `json:"route,omitempty"`
@@ -150,7 +154,8 @@ type Change struct {
 	mark       *MarkPayload // nil if the payload does not parse; all servers must then ignore the mark alike
 }
 
-// ChangeOf returns a record's Change, or false if the record does not affect the client map.
+// ChangeOf returns a record's Change, or false if the record changes the image. Every other record has a Change, so the
+// client map finds the writes in the gaps between its changes, at no cost to a write.
 func ChangeOf(r *record.Record) (Change, bool) {
 	c := Change{Seq: r.Seq, at: r.Time, origin: r.Origin, attachment: r.Attachment}
 	switch r.Kind {
@@ -160,10 +165,8 @@ func ChangeOf(r *record.Record) (Change, bool) {
 		if m, err := ReadMark(r); err == nil {
 			c.mark = &m
 		}
-	default:
-		return c, false
 	}
-	return c, true
+	return c, !r.Kind.ChangesImage()
 }
 
 // Clone returns an independent copy of the client map.
@@ -221,6 +224,7 @@ func (t *ClientMap) Apply(c *Change, shared bool) {
 	if c.Seq <= t.AsOf {
 		return
 	}
+	t.passWrites(c.Seq - 1)
 	t.AsOf = c.Seq
 	t.notePassive(c)
 	defer t.noteFill(c) // noteFill runs last, because the start of a rollback must see the fill that was open before it.

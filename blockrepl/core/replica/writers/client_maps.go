@@ -42,7 +42,7 @@ func (t *ClientMaps) Apply(seq record.Seq, shared bool) {
 		t.Applied.Apply(&t.Between[0], shared)
 		t.Between = t.Between[1:]
 	}
-	t.Applied.AsOf = max(t.Applied.AsOf, seq)
+	t.Applied.passWrites(seq)
 }
 
 // Cut forgets the changes above last.

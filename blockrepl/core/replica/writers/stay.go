@@ -63,8 +63,8 @@ func (t *ClientMap) Stayers() (list []Bar) {
 // token, the earlier connections with that token.
 func (t *ClientMap) ArrivalsUpTo(last Arrival) []Arrival {
 	return slices.DeleteFunc(slices.Clone(t.Arrivals), func(a Arrival) bool {
-		earlier := a.Identity == last.Identity && a.Token == last.Token && a.Token != 0 && !a.Handshake.After(last.Handshake)
-		return a != last && !earlier
+		earlier := a.isOf(last.Identity, last.Token) && !a.Handshake.After(last.Handshake)
+		return !a.isSameConnection(last) && !earlier
 	})
 }
 
