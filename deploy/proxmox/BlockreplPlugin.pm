@@ -309,14 +309,15 @@ sub is_barred {
     return ($report // {})->{was_barred};
 }
 
-# QEMU reconnects for a day. With the UUID it never reaches another volume that has taken the name by then.
+# QEMU reconnects for a day. With the UUID it never reaches another volume that has taken the name by then. The
+# export option "reconnects" is left out, because with it the server would not tell the VM's processes apart.
 sub qemu_blockdev_options {
     my ($class, $scfg, $storeid, $volname, $machine_version, $options) = @_;
     my @uuids = @{ disk($scfg, $storeid, $volname)->{uuids} };
     die "blockrepl: two volumes have the name " . volume($scfg, $storeid, $volname) . "; see: blockrepl status\n"
         if @uuids > 1;
     my $snap = $options->{'snapshot-name'};
-    my $export = export_name($scfg, $storeid, $volname, $snap) . join('&id=', '&reconnects', @uuids);
+    my $export = join('&id=', export_name($scfg, $storeid, $volname, $snap), @uuids);
     return {
         driver => 'nbd',
         server => { type => 'unix', path => socket_path($scfg) },
@@ -443,7 +444,7 @@ sub volume_resize {
     die "blockrepl: a snapshot cannot be resized\n" if $snap;
     finish_clone($scfg, $storeid, $volname);
     my $node = $running ? reconnecting_node($scfg, $storeid, $volname) : undef;
-    run($scfg, qw(volume resize), volume($scfg, $storeid, $volname), volume_size($bytes));
+    run($scfg, qw(volume resize), volume($scfg, $storeid, $volname), volume_size($bytes), $node ? '--reconnect' : ());
     monitor($volname, 'human-monitor-command', 'command-line' => qq(qemu-io $node "read -q 0 512"), timeout => 60)
         if $node;
     return undef;
@@ -455,10 +456,11 @@ sub monitor {
     return PVE::QemuServer::Monitor::mon_cmd(owner($volname), @command);
 }
 
-# Returns the name of the block node through which the running VM has the disk open.
+# Returns the name of the block node through which the running VM has the disk open. Only the export names of
+# qemu_blockdev_options go on after the client's name.
 sub reconnecting_node {
     my ($scfg, $storeid, $volname) = @_;
-    my $export = export_name($scfg, $storeid, $volname) . '&reconnects';
+    my $export = export_name($scfg, $storeid, $volname) . '&';
     my $node = first { $_->{drv} eq 'nbd' && index($_->{file}, $export) >= 0 }
         @{ monitor($volname, 'query-named-block-nodes') };
     die "blockrepl: a running VM needs Proxmox VE 9 and machine version 10 to see its disk grow;"

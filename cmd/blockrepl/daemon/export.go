@@ -185,6 +185,9 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if want := &t.Export; want.Queues > 1 {
 		d = e.queues.join(queueKey{want.Volume, t.Identity, want.Token}, want.Queues, d)
 	}
+	if t.Stays && t.tenant == nil && !info.ReadOnly { // without a process, a second connection looks like another QEMU
+		info.MultiConn = false
+	}
 	return d, t.offer(info), nil
 }
 

@@ -22,6 +22,7 @@ const (
 	infoDescription   = 2
 	flagMultiConn     = 1 << 8
 	cmdRead           = 0
+	cmdZero           = 6
 	cmdBlockStatus    = 7
 )
 
@@ -35,7 +36,7 @@ var (
 )
 
 // open negotiates over a connection on which the server sees no process, as over TCP.
-func (m manner) open(t *testing.T, e *exports, export string) (*nbdtest.Client, error) {
+func (m manner) open(t *testing.T, e nbd.Exports, export string) (*nbdtest.Client, error) {
 	t.Helper()
 	s, err := nbd.NewServer(nbd.Options{Exports: e, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {

@@ -40,7 +40,7 @@ func (e *exports) resolveVisit(ctx context.Context, c *nbd.Client, name string) 
 	n := &v.Export
 	hasFixedName := (v.Resends || n.Reconnects) && !n.Begin && n.Since == 0 && n.Queues == 0
 	v.Stays = hasFixedName && !n.ReadOnly && !n.Stale && n.At == ""
-	if v.tenant == nil && visible && hasFixedName && (n.Token == 0 || n.Reconnects) && !v.ID.IsZero() {
+	if v.tenant == nil && visible && hasFixedName && !v.speaksForItself() && !v.ID.IsZero() {
 		v.tenant, err = e.addTenant(ctx, c, id, name, v.target)
 	}
 	if v.tenant == nil {
@@ -50,6 +50,16 @@ func (e *exports) resolveVisit(ctx context.Context, c *nbd.Client, name string) 
 		return v, err
 	}
 	return v, v.continueTenure(e.tenants.state(v.tenant))
+}
+
+// speaksForItself reports whether the export name says who the client is. The process on the socket may then be a relay,
+// whose start and end prove nothing about the client. A reader with "reconnects" is watched all the same, because that
+// only keeps it from other data.
+func (t *target) speaksForItself() bool {
+	if t.Export.Reconnects {
+		return t.Stays
+	}
+	return t.Export.Token != 0
 }
 
 // processOf returns the process behind a connection, if this server can see it.
@@ -68,12 +78,12 @@ func (e *exports) processOf(c *nbd.Client) (id proc.ID, visible bool, err error)
 	return p.ID, true, nil
 }
 
-// addTenant binds a new process to the volume, and chooses its token unless it has one. The process gets none if it may
+// addTenant binds a new process to the volume, and chooses its token. The process gets none if it may
 // only read, or the volume reports no tokens. addTenant returns nil if the name is barred, because a token would override
 // the bar, and the process may be the barred client itself.
 func (e *exports) addTenant(ctx context.Context, c *nbd.Client, id proc.ID, name string, t *target) (*tenant, error) {
 	r := t.Request
-	if !r.Stays || r.Export.Token != 0 {
+	if !r.Stays {
 		return e.tenants.add(c, id, name, r)
 	}
 	asked := *t

@@ -1,11 +1,12 @@
 package daemon
 
 import (
-	"errors"
+	"context"
 	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
+	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
 // vmHost is a server that watches its clients' processes. It has the volume vol0, and the shared volume both.
@@ -67,15 +69,49 @@ func (h vmHost) connect(pid int, export string) (nbd.Disk, error) {
 	return d, err
 }
 
+// seenAs makes every client appear as one process on the unix socket, or as a client over TCP if pid is 0.
+type seenAs struct {
+	*exports
+	pid int
+}
+
+func (s seenAs) Open(ctx context.Context, c *nbd.Client, name string) (nbd.Disk, nbd.Info, error) {
+	c.Addr, c.PID = "unix:uid=7", s.pid
+	return s.exports.Open(ctx, c, name)
+}
+
+// qemu is one connection of a QEMU.
+type qemu struct{ *nbdtest.Client }
+
+func (h vmHost) open(pid int, export string) (qemu, error) {
+	c, err := likeQEMU.open(h.t, seenAs{h.exports, pid}, export)
+	return qemu{c}, err
+}
+
+func (h vmHost) mustOpen(pid int, export string) qemu {
+	h.t.Helper()
+	q, err := h.open(pid, export)
+	if err != nil {
+		h.t.Fatalf("open %s: %v", export, err)
+	}
+	return q
+}
+
+func (q qemu) do(cmd uint16) error {
+	r, err := q.Do(nbdtest.Request{Cmd: cmd, Length: 4096})
+	if err == nil && r.Errno != 0 {
+		err = syscall.Errno(r.Errno)
+	}
+	return err
+}
+
 // write connects and writes, and leaves the connection open.
 func (h vmHost) write(pid int, export string) error {
-	d, err := h.connect(pid, export)
+	q, err := h.open(pid, export)
 	if err != nil {
 		return err
 	}
-	written := make(chan error, 1)
-	d.Submit(h.t.Context(), &nbd.Write{Op: nbd.OpZero, Len: 512, Done: func(err error) { written <- err }})
-	return <-written
+	return q.do(cmdZero)
 }
 
 func (h vmHost) mustWrite(pid int, export string) {
@@ -87,8 +123,8 @@ func (h vmHost) mustWrite(pid int, export string) {
 
 func TestProcessWithABarredNameGetsNoToken(t *testing.T) {
 	h := startVMHost(t)
-	const export = "vol0?client=vm1&reconnects"
-	h.mustWrite(0, export) // as under a release that knows no processes
+	const export = "vol0?client=vm1"
+	h.mustWrite(0, export) // as over TCP
 	successor := h.newProcess()
 	h.mustWrite(successor, export+"&takeover")
 	if err := h.write(h.newProcess(), export); err == nil || !strings.Contains(err.Error(), "is barred") {
@@ -102,7 +138,7 @@ func TestProcessesWithoutNamesStayApartOnASharedVolume(t *testing.T) {
 	h := startVMHost(t)
 	pids := []int{h.newProcess(), h.newProcess()}
 	for _, pid := range append(pids, pids...) {
-		h.mustWrite(pid, "both?reconnects")
+		h.mustWrite(pid, "both")
 	}
 	clients, err := h.server.Volume("both").ClientMap(t.Context())
 	if got := clients.Stayers(); err != nil || len(got) != 2 || got[0].Token == 0 || got[1].Token == 0 {
@@ -110,31 +146,39 @@ func TestProcessesWithoutNamesStayApartOnASharedVolume(t *testing.T) {
 	}
 }
 
-// The server knows that a process is new, even if it brings its own token.
-func TestProcessIsWatchedWhoeverChoosesItsToken(t *testing.T) {
+// Bug: the server took a relay's child for the VM, so a takeover fenced only that child, and the next one wrote again.
+func TestClientBehindARelayIsBarredByATakeover(t *testing.T) {
 	h := startVMHost(t)
-	for _, export := range []string{"vol0?reconnects", "vol0?client=vm1&reconnects&token=5"} {
-		for _, pid := range []int{0, h.newProcess()} {
-			v, err := h.resolveVisit(t.Context(), &nbd.Client{Addr: "unix:uid=7", PID: pid}, export)
-			if err != nil || v.Watched != (pid != 0) {
-				t.Errorf("%s, pid %d: got %+v, %v", export, pid, v.target, err)
-			}
+	const export = "vol0?client=vm1&reconnects"
+	h.mustWrite(h.newProcess(), export)
+	h.mustWrite(h.newProcess(), "vol0?client=vm2&takeover")
+	if err := h.write(h.newProcess(), export); err == nil || !strings.Contains(err.Error(), "is barred") {
+		t.Errorf("the relay's next child: got %v, want the VM's bar", err)
+	}
+}
+
+// Bug: a client over TCP was offered several connections, and its second one was read-only.
+func TestOnlyAProcessIsOfferedSeveralConnections(t *testing.T) {
+	h := startVMHost(t)
+	for _, pid := range []int{0, h.newProcess()} {
+		if got := h.mustOpen(pid, "vol0").Flags&flagMultiConn != 0; got != (pid != 0) {
+			t.Errorf("pid %d is offered several connections: %t", pid, got)
 		}
 	}
 }
 
 func TestWriterThatCannotBeRecordedIsRefused(t *testing.T) {
 	h := startVMHost(t)
-	const export = "vol0?client=vm1&reconnects"
+	const export = "vol0?client=vm1"
 	running := h.newProcess()
 	h.mustWrite(running, export)
 	if err := os.Mkdir(h.tenants.path+atomicfile.TempSuffix, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.write(h.newProcess(), export+"&takeover"); !errors.Is(err, nbd.ErrNotPermitted) {
+	if err := h.write(h.newProcess(), export+"&takeover"); err == nil || !strings.Contains(err.Error(), "cannot record a new writer") {
 		t.Errorf("a new writer: got %v, want a refusal", err)
 	}
-	if _, err := h.connect(h.newProcess(), export+"&readonly"); err != nil {
+	if _, err := h.open(h.newProcess(), export+"&readonly"); err != nil {
 		t.Errorf("a new reader: %v", err)
 	}
 	h.mustWrite(running, export)

@@ -56,7 +56,7 @@ func CheckRestart(ctx context.Context, admin client.Addr) error {
 		return fmt.Errorf("check: the running server does not list its clients: %v", err)
 	case len(names) > 0:
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("check: a restart would disconnect clients that may not reconnect: %s", strings.Join(names, ", ")),
-			Next: "stop or migrate those clients first; QEMU with reconnect-delay survives a restart, and says so with the export option reconnects"}
+			Next: "stop or migrate those clients first; QEMU with reconnect-delay survives a restart, and says so with the export options reconnects and token="}
 	}
 	return nil
 }

@@ -254,7 +254,6 @@ func pveRunningVM(d, e *pveNode) {
 	e.awaitQMP(vmid, "query-block", fmt.Sprint("virtual-size:", float64(2*size)))
 	e.awaitWrites(vmid)
 
-	wantExit(t, cli(t, "check", "--restart", "--config", e.server.conf), 0)
 	e.server.kill()
 	e.server.start()
 	e.awaitWrites(vmid)
