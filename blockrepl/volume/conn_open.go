@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -217,7 +218,7 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 	var barred bool
 	holder, err = askLoop(ctx, v, func() string {
 		barred = v.isBarred(&info)
-		return v.rep.StayingHolder()
+		return v.rep.HolderAgainst(writers.Tenure{Identity: info.Identity, Token: info.Token})
 	})
 	if err != nil {
 		return false, "", err

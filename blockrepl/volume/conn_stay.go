@@ -65,7 +65,7 @@ func (v *Volume) currentClientMap(ctx context.Context, sure bool) (writers.Clien
 // Tokens describes the tokens of one client identity.
 type Tokens struct {
 	Highest uint64 // with which a client has attached or arrived
-	Holding uint64 // of the attachment that stays, or 0
+	Holding uint64 // of the attachment that stays, or of the volume's keeper, or 0
 	Barred  bool   // a client without a token may not write
 	Shared  bool   `json:",omitempty"` // the volume is shared
 }
@@ -86,6 +86,9 @@ func (v *Volume) Tokens(ctx context.Context, info ClientInfo) (*Tokens, error) {
 		Barred: clients.IsBarred(identity) || clients.InheritsBar(identity, info.Inherited)}
 	if e := clients.Rival(identity, true); clients.Stays(e) {
 		t.Holding = e.OwnToken()
+	}
+	if keeper, found := clients.Keeper(); found && keeper.Identity == identity {
+		t.Holding = keeper.Token
 	}
 	return t, nil
 }

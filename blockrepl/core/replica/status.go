@@ -105,13 +105,29 @@ func (r *Replica) Holder() string {
 	return ""
 }
 
-// StayingHolder is like Holder, but returns "" if no client is attached at the end of the journal. It counts a detach
-// record that is not applied yet, because this server may hear of that record's commit only from the next master.
-func (r *Replica) StayingHolder() string {
-	if r.clientMaps.Numbered.Holder() == nil {
-		return ""
+// holderOrKeeper is like Holder, but falls back on the client that holds the volume without having written.
+func (r *Replica) holderOrKeeper() string {
+	if keeper, found := r.clientMaps.Applied.Keeper(); found && !r.hard.State.Shared {
+		return keeper.Identity
 	}
 	return r.Holder()
+}
+
+// HolderAgainst returns the name under which the volume is held when the client c connects, or "". It counts a detach
+// record that is not applied yet, because this server may hear of that record's commit only from the next master.
+func (r *Replica) HolderAgainst(c writers.Tenure) string {
+	clients := &r.clientMaps.Numbered
+	_, hasArrived := clients.ArrivalOf(writers.Identity(c.Identity), c.Token)
+	switch {
+	case r.hard.State.Shared:
+		return ""
+	case clients.Holder() != nil:
+		return r.Holder()
+	case hasArrived: // it was admitted before the keeper, and only reconnects
+		return ""
+	}
+	keeper, _ := clients.Keeper()
+	return keeper.Identity
 }
 
 // Token returns the highest token with which the client identity has attached, as applied here, or 0.
@@ -169,7 +185,7 @@ func (r *Replica) Status(now Time) Status {
 	}
 	v := Status{
 		Name: r.cfg.Create.Name, Self: r.cfg.Self, Role: r.role(), Blank: r.blank(), Distrusted: r.distrustReason != "", Config: *r.state(), Epoch: r.hard.Following,
-		Size: r.clientMaps.Applied.Size, Holder: r.Holder(), Serving: r.role() == wire.RoleMaster && r.master.serving,
+		Size: r.clientMaps.Applied.Size, Holder: r.holderOrKeeper(), Serving: r.role() == wire.RoleMaster && r.master.serving,
 		First: r.first, Last: r.last.Seq, Durable: r.durable, Committed: r.commit,
 		Applied: r.applied, Checkpoint: r.hard.Checkpoint, Counters: maps.Clone(r.counters), Disk: r.disk,
 	}

@@ -192,6 +192,9 @@ func (g *group) attach(l *upstream, first volume.First) error {
 	gen, err := l.Attach(l.ctx, trail)
 	if err == nil {
 		g.advance(l.Position())
+		if attached := l.disk.origin.Attached; attached != nil {
+			attached()
+		}
 	} else if endsUpstream(err) {
 		g.fenceStalledWrite(l.disk)
 	} else {

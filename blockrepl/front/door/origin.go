@@ -18,6 +18,8 @@ type Origin struct {
 	Program string
 	// Others, if not nil, returns the tokens of the other processes that have the volume open under that name.
 	Others func() []uint64
+	// Attached, if not nil, is called whenever the client has attached. It must not block.
+	Attached func()
 	// Closed, if not nil, is called when the connection has ended, and takes over the duty to release a client with
 	// a token. left is set if the client has ended the connection.
 	Closed func(left bool)

@@ -126,15 +126,19 @@ func (vm *quietVM) live() {
 	vm.disturb()
 	vm.wantInUse(true, vm.String()+" is quiet")
 	if vm.wrote {
-		rival := vm.connect(kernelDriver, vm.anyServer(), "client=rival")
-		if !rival.Export.ReadOnly() {
-			vm.errorf("another client may write while %v is quiet", vm)
-		}
-		rival.end()
+		vm.wantRivalsKeptOut()
 	}
 	if vm.chance(0.4) {
 		vm.mustWrite()
 	}
+}
+
+func (vm *quietVM) wantRivalsKeptOut() {
+	rival := vm.connect(kernelDriver, vm.anyServer(), "client=rival")
+	if !rival.Export.ReadOnly() {
+		vm.errorf("another client may write while %v is quiet", vm)
+	}
+	rival.end()
 }
 
 func (vm *quietVM) shutDown() {

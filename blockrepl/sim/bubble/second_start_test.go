@@ -82,6 +82,6 @@ func (vm *quietVM) migrate() *quietVM {
 		vm.conn.end()
 		time.Sleep(30 * time.Second)
 	}
-	vm.inTurn([]*quietVM{vm, target}, vm.mustWrite, func() { target.mustRead(1) }, exit, target.mustWrite)
+	vm.inTurn([]*quietVM{vm, target}, vm.mustWrite, func() { target.mustRead(1) }, exit, target.wantRivalsKeptOut, target.mustWrite)
 	return target
 }

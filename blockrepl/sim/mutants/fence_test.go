@@ -81,6 +81,9 @@ var fixedNames = area{"blockrepl", []mutation{
 	{"forget a view with its connection", test(secondStarts), edits{
 		{"now.outdates(m.View) || now.outdates(arrival.View)", "now.outdates(m.View) || arrival.View == 1<<63"},
 	}},
+	{"let anybody write beside a VM that has migrated", test(secondStarts), edits{
+		{"keeper, _ := clients.Keeper()", "var keeper writers.Arrival"},
+	}},
 	{"take the first sector for data", test(secondStarts), edits{
 		{"off+int64(len(p)) > probedBytes", "off+int64(len(p)) > 0"},
 	}},

@@ -165,16 +165,11 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err := e.checkFixed(ctx, c, t); err != nil {
 		return nil, info, err
 	}
-	var d volumeDisk
-	if t.failsOver() && !t.needsDoorToFence() {
-		d, info, err = e.openDirect(ctx, &t.Request, c)
-	} else {
-		d, info, err = e.openDoor(ctx, t, c)
-	}
+	d, info, err := e.connectOrRead(ctx, t, c)
 	if err != nil {
 		return nil, info, err
 	}
-	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly, sizeBytes: info.Size, team: door.TeamOf(d)}); err != nil {
+	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly && !t.Export.ReadOnly, sizeBytes: info.Size, team: door.TeamOf(d)}); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
 	if t.tenant != nil {
@@ -189,6 +184,14 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 		info.MultiConn = false
 	}
 	return d, t.offer(info), nil
+}
+
+// connect opens the volume, through the door unless the client needs none.
+func (e *exports) connect(ctx context.Context, v visit, c *nbd.Client) (volumeDisk, nbd.Info, error) {
+	if v.failsOver() && !v.needsDoorToFence() {
+		return e.openDirect(ctx, &v.Request, c)
+	}
+	return e.openDoor(ctx, v, c)
 }
 
 // offer returns what the client is told of the export. A writer with the option "reconnects" is asked to use only one

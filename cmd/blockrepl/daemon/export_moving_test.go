@@ -20,6 +20,7 @@ const (
 	optSetMetaContext = 10
 	infoName          = 1
 	infoDescription   = 2
+	flagReadOnly      = 1 << 1
 	flagMultiConn     = 1 << 8
 	cmdRead           = 0
 	cmdZero           = 6

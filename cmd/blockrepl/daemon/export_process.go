@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/proc"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -19,7 +20,8 @@ import (
 // visit is a resolved export name, with the process that has asked for it.
 type visit struct {
 	*target
-	tenant *tenant // nil if the server does not watch the process
+	tenant *tenant  // nil if the server does not watch the process
+	before progress // of the tenant, before this connection
 }
 
 // resolveVisit is resolve for a client that opens the export. If the result has a tenant, the caller must drop the
@@ -49,7 +51,8 @@ func (e *exports) resolveVisit(ctx context.Context, c *nbd.Client, name string) 
 	if err := e.tenants.remember(v.tenant); err != nil {
 		return v, err
 	}
-	return v, v.continueTenure(e.tenants.state(v.tenant))
+	v.before = e.tenants.progress(v.tenant)
+	return v, v.continueTenure()
 }
 
 // speaksForItself reports whether the export name says who the client is. The process on the socket may then be a relay,
@@ -117,7 +120,7 @@ func (e *exports) addTenant(ctx context.Context, c *nbd.Client, id proc.ID, name
 
 // continueTenure gives the connection the identity and token of its process. Only the process's first connection takes
 // the volume over.
-func (v *visit) continueTenure(served, reads bool) error {
+func (v *visit) continueTenure() error {
 	first := &v.tenant.Request
 	if v.ID != first.ID {
 		return fmt.Errorf("%w: this process has opened another volume under the name %s, so it must be restarted", nbd.ErrNotPermitted, v.Export.Volume)
@@ -126,14 +129,43 @@ func (v *visit) continueTenure(served, reads bool) error {
 	v.Process = first.Process
 	v.Watched = true
 	v.Export.Token = first.Export.Token
-	v.Export.Takeover = v.Export.Takeover && !served
-	v.Export.ReadOnly = v.Export.ReadOnly || reads
+	v.Export.Takeover = v.Export.Takeover && !v.before.served
+	v.Export.ReadOnly = v.Export.ReadOnly || v.before.reads || v.before.lost
 	return nil
+}
+
+// connectOrRead is like connect, but a process that has only read gets a connection even if it has lost the volume,
+// because it has nothing to lose. That connection refuses writes. It is not marked read-only, because QEMU would answer
+// with a goodbye, and then come back as a new tenant.
+func (e *exports) connectOrRead(ctx context.Context, v visit, c *nbd.Client) (volumeDisk, nbd.Info, error) {
+	d, info, err := e.connect(ctx, v, c)
+	lost := v.before.lost
+	hasOnlyRead := v.before.served && v.before.unwritten && !v.Export.ReadOnly
+	switch {
+	case !hasOnlyRead:
+	case err == nil && info.ReadOnly:
+		lost = true
+		if err := e.tenants.noteLost(v.tenant); err != nil {
+			return nil, info, errors.Join(err, d.Close())
+		}
+	case isTokenRefusal(err): // the volume's records keep that refusal in force
+		lost = true
+		v.Export.ReadOnly = true
+		d, info, err = e.connect(ctx, v, c)
+	}
+	info.ReadOnly = info.ReadOnly && !lost
+	return d, info, err
+}
+
+// isTokenRefusal reports whether a member has refused a token for good. The error may have come through a tunnel.
+func isTokenRefusal(err error) bool {
+	return errors.Is(err, nbd.ErrNotPermitted) && client.ReadTokenRefusal(err.Error()) != nil
 }
 
 // originOf describes the program behind a connection to the door. t may be nil.
 func (e *exports) originOf(c *nbd.Client, r door.Request, t *tenant) (o door.Origin) {
 	if t != nil {
+		o.Attached = func() { e.tenants.noteAttached(t) }
 		o.Closed = func(left bool) { e.tenants.drop(t, c, left) }
 	}
 	switch {

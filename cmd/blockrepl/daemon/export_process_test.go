@@ -2,9 +2,11 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -151,7 +153,7 @@ func TestClientBehindARelayIsBarredByATakeover(t *testing.T) {
 	h := startVMHost(t)
 	const export = "vol0?client=vm1&reconnects"
 	h.mustWrite(h.newProcess(), export)
-	h.mustWrite(h.newProcess(), "vol0?client=vm2&takeover")
+	h.quit(h.mustOpen(h.newProcess(), "vol0?client=vm2&takeover"))
 	if err := h.write(h.newProcess(), export); err == nil || !strings.Contains(err.Error(), "is barred") {
 		t.Errorf("the relay's next child: got %v, want the VM's bar", err)
 	}
@@ -218,5 +220,66 @@ func TestProcessThatHasLeftIsReleased(t *testing.T) {
 				t.Errorf("the holder is %+v (%v), want its attachment ended", after.Holder(), err)
 			}
 		})
+	}
+}
+
+// Bug: a VM that had only read was refused for good once another client had written.
+func TestProcessThatHasOnlyReadCanAlwaysReconnect(t *testing.T) {
+	h := startVMHost(t)
+	const export = "vol0?client=vm1"
+	reader := h.newProcess()
+	if err := h.mustOpen(reader, export).do(cmdRead); err != nil {
+		t.Fatal(err)
+	}
+	writer := h.newProcess()
+	h.mustWrite(writer, "vol0?client=admin")
+	again := h.mustOpen(reader, export)
+	if err := again.do(cmdRead); err != nil || again.Flags&flagReadOnly != 0 {
+		t.Errorf("the reader gets %v, and the flags %#x; want data, and the flags of its first connection", err, again.Flags)
+	}
+	if err := again.do(cmdZero); !errors.Is(err, syscall.EPERM) {
+		t.Errorf("the reader's write: got %v, want EPERM", err)
+	}
+	h.mustWrite(h.newProcess(), "vol0?client=next&takeover")
+	if _, err := h.open(writer, "vol0?client=admin"); err == nil {
+		t.Error("a process that has written has reconnected after a takeover")
+	}
+}
+
+// Bug: any client could write to the volume of a VM that had not written since its migration or restore.
+func TestRestoredVMKeepsOthersOut(t *testing.T) {
+	for _, export := range []string{"vol0", "vol0?client=vm1"} {
+		h := startVMHost(t)
+		saved := h.mustOpen(h.newProcess(), export)
+		if err := saved.do(cmdZero); err != nil {
+			t.Fatal(err)
+		}
+		h.quit(saved)
+		restored := h.mustOpen(h.newProcess(), export)
+		for _, other := range []string{"vol0", "vol0?client=vm2"} {
+			if h.write(h.newProcess(), other) == nil {
+				t.Errorf("%s has written beside %s", other, export)
+			}
+		}
+		if err := restored.do(cmdZero); err != nil {
+			t.Errorf("%s: %v", export, err)
+		}
+	}
+}
+
+// quit disconnects the client that is attached to vol0, and waits until that attachment has ended.
+func (h vmHost) quit(q qemu) {
+	h.t.Helper()
+	if err := q.Disconnect(); err != nil {
+		h.t.Fatal(err)
+	}
+	for deadline := time.Now().Add(time.Minute); ; runtime.Gosched() {
+		clients, err := h.server.Volume("vol0").ClientMap(h.t.Context())
+		if err != nil || time.Now().After(deadline) {
+			h.t.Fatalf("the client stays attached (%v)", err)
+		}
+		if clients.Holder() == nil {
+			return
+		}
 	}
 }

@@ -51,11 +51,16 @@ type tenant struct {
 	Reads   bool         `json:"reads,omitempty"`  // its first connection was offered read-only, so all are
 	Number  string       `json:"number,omitempty"` // the record number of the past state that its first connection has got
 	Left    bool         `json:"left,omitempty"`   // the volume has yet to learn that the process has left
+	// Unwritten is set while a process that may write has not attached.
+	Unwritten bool `json:"unwritten,omitempty"`
+	// Lost is set once such a process has lost the volume. It reads on, and its writes fail.
+	Lost bool `json:"lost,omitempty"`
 
 	process *proc.Process // nil if the process ended before this server started
 	conns   []door.Client
 	served  bool          // a connection has been opened, so the process may have data of the volume
 	saved   bool          // the file lists the tenant
+	unsaved bool          // the file has an earlier state of the tenant
 	changed chan struct{} // wakes runTenant; capacity 1
 }
 
@@ -140,7 +145,7 @@ func (ts *tenants) add(c door.Client, id proc.ID, export string, r door.Request)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
-	fresh := &tenant{Process: id, Export: export, Request: r, process: p, changed: make(chan struct{}, 1)}
+	fresh := &tenant{Process: id, Export: export, Request: r, Unwritten: r.Stays, process: p, changed: make(chan struct{}, 1)}
 	t := ts.joinOrAdd(c, fresh)
 	if t == fresh {
 		go ts.runTenant(t)
@@ -179,11 +184,37 @@ func (ts *tenants) joinOrAdd(c door.Client, fresh *tenant) *tenant {
 	return fresh
 }
 
-// state reports whether the tenant has had an open connection, and whether that was read-only.
-func (ts *tenants) state(t *tenant) (served, reads bool) {
+// progress is what a tenant has done so far; the fields are those of tenant.
+type progress struct{ served, reads, unwritten, lost bool }
+
+func (ts *tenants) progress(t *tenant) progress {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	return t.served, t.Reads
+	return progress{served: t.served, reads: t.Reads, unwritten: t.Unwritten, lost: t.Lost}
+}
+
+// noteAttached records that the tenant writes. It leaves the file to runTenant: a restarted server that has missed the
+// change lets the process read after it has lost the volume, but never write.
+func (ts *tenants) noteAttached(t *tenant) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if t.Unwritten {
+		t.Unwritten = false
+		t.unsaved = true
+		clock.Signal(t.changed)
+	}
+}
+
+// noteLost records that the tenant has lost the volume before it wrote. From then on it reads without a view, so it must
+// not write again, even after a restart of this server.
+func (ts *tenants) noteLost(t *tenant) error {
+	ts.mu.Lock()
+	t.Lost = true
+	ts.mu.Unlock()
+	if err := ts.save(); err != nil {
+		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
+	}
+	return nil
 }
 
 // serve records that a connection of the tenant is open. It refuses a writer's later connection that is read-only,
@@ -271,9 +302,14 @@ func (ts *tenants) awaitDeparture(t *tenant) bool {
 	for {
 		ts.mu.Lock()
 		left := t.hasLeftLocked()
+		unsaved := t.unsaved
+		t.unsaved = false
 		ts.mu.Unlock()
 		if left {
 			return true
+		}
+		if unsaved {
+			_ = ts.save() // see noteAttached
 		}
 		select {
 		case <-t.changed:

@@ -9,8 +9,8 @@ import (
 
 // A client attaches with its first write, but it can hold a cache long before that. After a live migration a VM may keep
 // a file system mounted for days without a write. If its host hangs, no server that answers knows of the VM. So a client
-// with the export option `reconnects` announces its arrival in a mark. An arrival keeps no other client out. But a later
-// writer or a rollback shuts the client out as if it had attached.
+// with the export option `reconnects` announces its arrival in a mark. A later writer or a rollback then shuts the client
+// out as if it had attached. An arrival keeps other clients out only if it is the volume's Keeper.
 
 const (
 	// arrivalsMax bounds ClientMap.Arrivals. The oldest is forgotten.
@@ -57,6 +57,22 @@ func (t *ClientMap) Knows(a Arrival) bool {
 	}
 	attached := t.LastHandshake(a.Identity, true)
 	return !attached.IsZero() && !a.Handshake.After(attached)
+}
+
+// Keeper returns the arrival that holds an unshared volume while no client is attached. That is the oldest one with a token
+// and the name of the last writer, such as a VM after its migration or restore. A client of another name may only be
+// reading, which NBD does not show, so it keeps nobody out.
+func (t *ClientMap) Keeper() (_ Arrival, found bool) {
+	if len(t.Arrivals) == 0 || t.Holder() != nil {
+		return Arrival{}, false
+	}
+	lastWriter := t.Rival("", false).Identity
+	for _, a := range t.Arrivals {
+		if a.Token != 0 && a.Identity == lastWriter && !t.outdates(a.View) {
+			return a, true
+		}
+	}
+	return Arrival{}, false
 }
 
 // HighestToken returns the highest token with which an identity has attached or arrived, or 0.
