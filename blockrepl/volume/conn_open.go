@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -227,4 +228,21 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 		return true, holder, nil
 	}
 	return barred, "", v.checkToken(ctx, info)
+}
+
+// WhyReadOnly says why a client that asks to write gets a read-only connection, and names the cure. It names the holder
+// even if that has the client's own name, because a door keeps apart the clients that share a default name.
+func (v *Volume) WhyReadOnly(ctx context.Context, info ClientInfo) (string, error) {
+	if v.barsWriter(&info) {
+		return fmt.Sprintf("it is a standby, or its standby has taken over; see `%v`", finding.Run("volume show", v.Name())), nil
+	}
+	return askLoop(ctx, v, func() string {
+		if holder := v.rep.HolderAgainst(writers.Tenure{}); holder != "" {
+			return fmt.Sprintf("client %q holds it; stop that client", holder)
+		}
+		if v.isBarred(&info) {
+			return (&BarredError{Volume: v.Name(), Identity: info.Identity}).Error()
+		}
+		return ""
+	})
 }

@@ -150,6 +150,8 @@ const (
 	// AskArrive and AskDepart fill no field either; see volume.Volume.Arrive and Depart.
 	AskArrive Question = "arrive"
 	AskDepart Question = "depart"
+	// AskWhyReadOnly fills Answer.WhyReadOnly.
+	AskWhyReadOnly Question = "why-read-only"
 	// AskRelease and AskForget fill none; see volume.Volume.Release and Forget.
 	AskRelease Question = "release"
 	AskForget  Question = "forget"
@@ -163,6 +165,9 @@ type Answer struct {
 	Tokens    *volume.Tokens `json:",omitempty"`
 	Contexts  []string       // metadata contexts
 	Addresses []client.Addr  // where the member accepts NBD clients
+	// WhyReadOnly says why the client is offered the volume read-only, and names the cure. It is "" if nothing keeps the
+	// client from writing any more.
+	WhyReadOnly string `json:",omitempty"`
 }
 
 // Peers opens tunnels to other servers; server.Server implements it.

@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -169,6 +170,9 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
+	if info.ReadOnly && t.mustWrite(c) {
+		return nil, info, errors.Join(e.refuseReadOnly(ctx, t.target), d.Close())
+	}
 	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly && !t.Export.ReadOnly, sizeBytes: info.Size, team: door.TeamOf(d)}); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
@@ -184,6 +188,20 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 		info.MultiConn = false
 	}
 	return d, t.offer(info), nil
+}
+
+// mustWrite reports whether the client is refused, and not offered the volume read-only. The target of a migration
+// accepts a read-only disk in silence, and fails only when its source has ended. Unlike QEMU, nbdinfo asks for the
+// export's name.
+func (t *target) mustWrite(c *nbd.Client) bool {
+	return t.Resends && t.Stays && !t.Export.ReadOnly && !c.AsksName()
+}
+
+// refuseReadOnly returns the refusal of a client that must write, and may not.
+func (e *exports) refuseReadOnly(ctx context.Context, t *target) error {
+	a, _ := e.query(ctx, t, door.AskWhyReadOnly) // the client is refused even if no member gives the reason
+	why := cmp.Or(a.WhyReadOnly, fmt.Sprintf("it is in use; see `%v`", finding.Run("volume show", t.Export.Volume)))
+	return fmt.Errorf("%w: this client may not write to volume %s: %s. To only read, add the export option readonly", nbd.ErrNotPermitted, t.Export.Volume, why)
 }
 
 // connect opens the volume, through the door unless the client needs none.

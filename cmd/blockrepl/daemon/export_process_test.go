@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -163,7 +164,7 @@ func TestClientBehindARelayIsBarredByATakeover(t *testing.T) {
 func TestOnlyAProcessIsOfferedSeveralConnections(t *testing.T) {
 	h := startVMHost(t)
 	for _, pid := range []int{0, h.newProcess()} {
-		if got := h.mustOpen(pid, "vol0").Flags&flagMultiConn != 0; got != (pid != 0) {
+		if got := h.mustOpen(pid, "vol0").Export.Flags&flagMultiConn != 0; got != (pid != 0) {
 			t.Errorf("pid %d is offered several connections: %t", pid, got)
 		}
 	}
@@ -234,8 +235,8 @@ func TestProcessThatHasOnlyReadCanAlwaysReconnect(t *testing.T) {
 	writer := h.newProcess()
 	h.mustWrite(writer, "vol0?client=admin")
 	again := h.mustOpen(reader, export)
-	if err := again.do(cmdRead); err != nil || again.Flags&flagReadOnly != 0 {
-		t.Errorf("the reader gets %v, and the flags %#x; want data, and the flags of its first connection", err, again.Flags)
+	if err := again.do(cmdRead); err != nil || again.Export.Flags&flagReadOnly != 0 {
+		t.Errorf("the reader gets %v, and the flags %#x; want data, and the flags of its first connection", err, again.Export.Flags)
 	}
 	if err := again.do(cmdZero); !errors.Is(err, syscall.EPERM) {
 		t.Errorf("the reader's write: got %v, want EPERM", err)
@@ -280,6 +281,26 @@ func (h vmHost) quit(q qemu) {
 		}
 		if clients.Holder() == nil {
 			return
+		}
+	}
+}
+
+// Bug: the target of a paused VM's migration accepted a read-only disk, so the VM could never resume.
+func TestQEMUThatMayNotWriteIsRefusedAtItsHandshake(t *testing.T) {
+	h := startVMHost(t)
+	h.mustWrite(h.newProcess(), "vol0")
+	for _, export := range []string{"vol0", "vol0?client=vm2"} {
+		for _, pid := range []int{0, h.newProcess()} {
+			_, err := h.open(pid, export)
+			if text := fmt.Sprint(err); !strings.Contains(text, "holds it") || !strings.Contains(text, "readonly") {
+				t.Errorf("%s, pid %d: got %v, want a refusal with the holder and the cure", export, pid, err)
+			}
+		}
+	}
+	h.mustOpen(h.newProcess(), "vol0?readonly")
+	for _, m := range []manner{likeNBDClient, {blockStatus: true, name: true}} {
+		if c, err := m.open(t, h.exports, "vol0"); err != nil || c.Export.Flags&flagReadOnly == 0 {
+			t.Errorf("%+v: got %v, want a read-only offer", m, err)
 		}
 	}
 }

@@ -145,6 +145,8 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 		err = v.Release(ctx, info, *r.Departure)
 	case q == door.AskForget:
 		v.Forget(info)
+	case q == door.AskWhyReadOnly:
+		a.WhyReadOnly, err = m.whyReadOnly(ctx, v, info)
 	case q != door.AskInfo:
 		err = fmt.Errorf("unknown question %q", q)
 	case r.Export.At != "":
@@ -159,6 +161,14 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 		err = clientError(err)
 	}
 	return a, err
+}
+
+// whyReadOnly answers door.AskWhyReadOnly.
+func (m *backend) whyReadOnly(ctx context.Context, v *volume.Volume, info volume.ClientInfo) (string, error) {
+	if info.ReadOnly && m.server.Shares().Has(v.UUID()) {
+		return fmt.Sprintf("it has a share, so only its gateway may write; first type `%v`", finding.Run("share stop", v.Name())), nil
+	}
+	return v.WhyReadOnly(ctx, info)
 }
 
 // Connect implements door.Backend.
