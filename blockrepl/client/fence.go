@@ -45,3 +45,28 @@ type AdmitReport struct {
 func (c *Client) Admit(ctx context.Context, volume string, q AdmitRequest) (AdmitReport, error) {
 	return command[AdmitReport](ctx, c, volume, "admit", q)
 }
+
+// ExpectPath is where a server accepts an ExpectRequest.
+const ExpectPath = "/v1/expect"
+
+// ExpectRequest is the body of POST /v1/expect.
+type ExpectRequest struct {
+	Volume string `json:"volume"` // required: the volume's name
+	// Socket, if set, is the path at which the successor will connect. The request is refused unless that is a socket of
+	// this server.
+	Socket string `json:"socket,omitempty"`
+	DryRun bool   `json:"dry_run,omitempty"` // run the checks, and change nothing
+}
+
+// ExpectReport is the response to an ExpectRequest.
+type ExpectReport struct {
+	Volume  string  `json:"volume"`  // the volume's name
+	Server  string  `json:"server"`  // the server that expects the successor
+	Seconds float64 `json:"seconds"` // how long it does
+}
+
+// Expect announces a live migration to the server on the target's host. The next QEMU that opens the volume for writing at
+// that server's unix socket may do so beside the volume's holder, and its first write shuts the holder out.
+func (c *Client) Expect(ctx context.Context, q ExpectRequest) (ExpectReport, error) {
+	return post[ExpectReport](ctx, c, ExpectPath, q)
+}

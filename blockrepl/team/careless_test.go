@@ -75,7 +75,7 @@ var chores = [][]request{
 }
 
 // servedByDaemon has the routes that a simulated server lacks, because package daemon serves them.
-var servedByDaemon = []string{"POST " + client.ImportPath, "POST " + client.ReconnectPath}
+var servedByDaemon = []string{"POST " + client.ImportPath, "POST " + client.ReconnectPath, "POST " + client.ExpectPath}
 
 // operatorRoutes returns the routes that need a role and are open to an operator: those that change something, or the others.
 func operatorRoutes(changes bool) []operation.Route {

@@ -62,6 +62,8 @@ type ClientInfo struct {
 	Resends bool
 	// Stays marks a client whose attachment outlasts a broken connection. Its door calls Volume.Release in the end.
 	Stays bool
+	// Successor is set while the client's door announces it as the target of a migration; see writers.Arrival.
+	Successor bool
 	// Inherited holds the bars that the previous volume of the name Export has left for the client.
 	Inherited writers.Inheritance
 	// Gone reports whether the client has closed the socket. It may be nil.

@@ -120,5 +120,5 @@ func (v *Volume) Depart(ctx context.Context, info ClientInfo, h writers.Handshak
 }
 
 func (info *ClientInfo) arrival(h writers.Handshake) *writers.Arrival {
-	return &writers.Arrival{Identity: writers.Identity(info.Identity), Token: info.Token, Handshake: h}
+	return &writers.Arrival{Identity: writers.Identity(info.Identity), Token: info.Token, Handshake: h, Successor: info.Successor}
 }

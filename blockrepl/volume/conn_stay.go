@@ -68,6 +68,8 @@ type Tokens struct {
 	Holding uint64 // of the attachment that stays, or of the volume's keeper, or 0
 	Barred  bool   // a client without a token may not write
 	Shared  bool   `json:",omitempty"` // the volume is shared
+	// Succeeds is set if the client may arrive as a successor, as it has asked to. Highest is then that of all identities.
+	Succeeds bool `json:",omitempty"`
 }
 
 // Tokens returns what the volume's records say about the tokens of a client. It needs no master, because QEMU does not
@@ -89,6 +91,10 @@ func (v *Volume) Tokens(ctx context.Context, info ClientInfo) (*Tokens, error) {
 	}
 	if keeper, found := clients.Keeper(); found && keeper.Identity == identity {
 		t.Holding = keeper.Token
+	}
+	if info.Successor && !shared {
+		t.Succeeds = true
+		t.Highest = max(t.Highest, clients.HighestTokenOfAll())
 	}
 	return t, nil
 }

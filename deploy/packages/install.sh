@@ -32,6 +32,13 @@ if [ "$prefix" = /usr ] || [ -e "$root/usr/share/perl5/PVE/Storage.pm" ]; then
 	sed -i "s,'/usr/bin/blockrepl','$prefix/bin/blockrepl'," "$root$plugin"
 fi
 
+# The same goes for libvirt's hooks.
+if [ "$prefix" = /usr ] || [ -d "$root/etc/libvirt" ]; then
+	hook=$root/etc/libvirt/hooks/qemu.d/blockrepl
+	install -D -m 755 deploy/libvirt/hook "$hook"
+	sed -i "s,^\tblockrepl ,\t$prefix/bin/blockrepl ," "$hook"
+fi
+
 share=$root$prefix/share
 man=$share/man/man1
 install -d "$man"

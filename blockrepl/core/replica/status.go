@@ -117,9 +117,9 @@ func (r *Replica) holderOrKeeper() string {
 // record that is not applied yet, because this server may hear of that record's commit only from the next master.
 func (r *Replica) HolderAgainst(c writers.Tenure) string {
 	clients := &r.clientMaps.Numbered
-	_, hasArrived := clients.ArrivalOf(writers.Identity(c.Identity), c.Token)
+	arrival, hasArrived := clients.ArrivalOf(writers.Identity(c.Identity), c.Token)
 	switch {
-	case r.hard.State.Shared:
+	case r.hard.State.Shared, arrival.Successor:
 		return ""
 	case clients.Holder() != nil:
 		return r.Holder()

@@ -179,8 +179,8 @@ func (r *Replica) admissible(rec *record.Record) (wire.Code, health.Reason) {
 }
 
 // admissibleMark validates an attach record. An outdated token or view is rejected. The holder's identity may
-// attach again. Another identity may attach if the volume is shared or free, if it requests a takeover, or if
-// the holder's server is away.
+// attach again. Another identity may attach if the volume is shared or free, if it requests a takeover, if it
+// is an announced successor, or if the holder's server is away.
 func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) {
 	m, err := writers.ReadMark(rec)
 	if err != nil {
@@ -218,6 +218,9 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	}
 	if r.clientMaps.Numbered.HasOutdatedView(&m, r.last.Seq) {
 		return wire.CodeHeld, health.Fact(health.WhyOutdatedView, health.Name(m.Identity))
+	}
+	if r.clientMaps.Numbered.IsSuccessor(m.Identity, m.Token) {
+		return 0, health.Reason{}
 	}
 	if h := r.clientMaps.Numbered.Holder(); h != nil && h.Identity != m.Identity && !r.away(h.Server) {
 		return wire.CodeHeld, health.Fact(health.WhyHolder, health.Name(h.Identity), h.Server)

@@ -30,6 +30,12 @@ func programRoutes() []operation.Route {
 		Handler: byProgram[client.ReconnectRequest, client.ReconnectReport](),
 		Needs:   operation.InBody(func(q *client.ReconnectRequest, n *operation.Needs) { n.Volume(operation.Living, q.Volume) }),
 	}, {
+		Name:    "volume expect",
+		Pattern: "POST " + client.ExpectPath, Action: access.Attach, Changes: true, Direct: true, AtDoor: true,
+		Summary: "Announce that the next QEMU to open a volume on this host is the target of a live migration.",
+		Handler: byProgram[client.ExpectRequest, client.ExpectReport](),
+		Needs:   operation.InBody(func(q *client.ExpectRequest, n *operation.Needs) { n.Volume(operation.Living, q.Volume) }),
+	}, {
 		Pattern: "GET " + client.ImportPath, Action: access.Import, Filtered: true, Internal: true,
 		Summary: "Find out whether this server takes imports.",
 		Handler: byProgram[operation.None, operation.None](),

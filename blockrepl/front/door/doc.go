@@ -54,6 +54,8 @@
 //     because their default name ends in the server's id. On a shared volume, a process of rule D10 has a name of its own.
 //   - D12. The first request to attach of a client with a token and an arrival names the commit number at the client's
 //     first read past the first sector. It fails if another client has written since.
+//   - D13. After `volume expect`, the next process of rule D10 that opens the volume arrives as a successor before it is
+//     served. It may then follow a holder of any name, and rule D11 does not apply to it.
 //
 // A door resumes by the volume's id, and only at a member whose journal includes the client's last completed
 // write. So it follows neither a reused name nor the other side of a split brain.

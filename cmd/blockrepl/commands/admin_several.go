@@ -16,7 +16,7 @@ import (
 // client.FirstOf.
 
 // aboutAskedServer lists the commands that act on the server that they ask, or use that server's files.
-var aboutAskedServer = []string{"volume promote", "volume resolve", "volume init", "volume recover", "volume scrub",
+var aboutAskedServer = []string{"volume promote", "volume resolve", "volume init", "volume recover", "volume scrub", "volume expect",
 	"journal", "disk", "cert", "docker", "bench", "report"}
 
 // needsFirstServer reports whether the command would do something else at another server.

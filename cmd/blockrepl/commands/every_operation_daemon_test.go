@@ -36,6 +36,9 @@ var daemonRows = []daemonRow{
 	{pattern: "POST /v1/reconnect", unseen: true, send: func(d *daemonScene) error {
 		return d.post("/v1/reconnect", client.ReconnectRequest{Volume: "vol0"})
 	}},
+	{pattern: "POST /v1/expect", line: "volume expect vol0 $ADMIN", unseen: true, send: func(d *daemonScene) error {
+		return d.post("/v1/expect", client.ExpectRequest{Volume: "vol0"})
+	}},
 	{pattern: "POST /v1/certificates/{server}/install", line: "cert renew a --valid 100d --dir $PKI $ADMIN", send: func(d *daemonScene) error {
 		return d.post("/v1/certificates/a/install", d.sign(100))
 	}},

@@ -135,7 +135,7 @@ func TestOpenAPIDocumentIsValid(t *testing.T) {
 }
 
 // daemonRoutes need a whole daemon, so TestCurlReachesTheAPI checks their answers.
-var daemonRoutes = []string{"GET /v1/config", "GET /v1/dependents", "POST " + client.ReconnectPath, "POST " + client.ImportPath, "POST " + client.IssuedPath}
+var daemonRoutes = []string{"GET /v1/config", "GET /v1/dependents", "POST " + client.ReconnectPath, "POST " + client.ExpectPath, "POST " + client.ImportPath, "POST " + client.IssuedPath}
 
 // answersCheckedMax bounds the answers of one kind that are checked in each scene, because some commands poll.
 const answersCheckedMax = 10
@@ -282,7 +282,7 @@ func TestCurlReachesTheAPI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	options := []string{"", "", asJSON + `'{"volume":"vol0"}'`, "-H 'Content-Type: " + client.ImportMediaType + "' -d ''",
+	options := []string{"", "", asJSON + `'{"volume":"vol0"}'`, asJSON + `'{"volume":"vol0"}'`, "-H 'Content-Type: " + client.ImportMediaType + "' -d ''",
 		asJSON + `'{"certificate":"` + base64.StdEncoding.EncodeToString(chain[0].Raw) + `"}'`}
 	for i, pattern := range daemonRoutes {
 		path := strings.Fields(pattern)[1]

@@ -237,6 +237,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	d.reloads.keys.attach(d.nbd, d.server.Trust())
 	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
 	d.exports.registerImport(d.api)
+	d.exports.registerExpect(d.api)
 	d.reloads.register(d.api)
 	d.http = map[string]*http.Server{"admin": newLocalServer(d.api, d.api.RecordRefusal), "metrics": newMetricsServer(d.reloads.cfg.Load, d.api)}
 	if d.remote != nil {

@@ -33,6 +33,7 @@ func Embed(server *server.Server, cfg *config.Config, log *slog.Logger) (*Embedd
 	e := newExports(server, r.admission, r.cfg.Load, log)
 	r.admission.followProjects(server, log)
 	e.registerImport(r.api)
+	e.registerExpect(r.api)
 	r.register(r.api)
 	return &Embedded{Exports: e, Door: e.door, API: r.api}, nil
 }

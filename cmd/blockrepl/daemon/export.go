@@ -47,6 +47,7 @@ type exports struct {
 	outside   *limited.Cluster // set only on a limited door (a proxy for some volumes), where reach holds the same value
 	door      *door.Door
 	tenants   *tenants // nil for a server without unix sockets of its own; see Embed
+	expected  expectations
 	queues    queueSets
 	conns     fair.Pool // the open exports
 	connsMax  int

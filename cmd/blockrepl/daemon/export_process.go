@@ -52,7 +52,13 @@ func (e *exports) resolveVisit(ctx context.Context, c *nbd.Client, name string) 
 		return v, err
 	}
 	v.before = e.tenants.progress(v.tenant)
-	return v, v.continueTenure()
+	if err := v.continueTenure(); err != nil {
+		return v, err
+	}
+	if v.tenant.Request.Successor && !v.before.served {
+		return v, e.arriveAsSuccessor(ctx, v.target)
+	}
+	return v, nil
 }
 
 // speaksForItself reports whether the export name says who the client is. The process on the socket may then be a relay,
@@ -91,6 +97,7 @@ func (e *exports) addTenant(ctx context.Context, c *nbd.Client, id proc.ID, name
 	}
 	asked := *t
 	asked.Process = true
+	asked.Successor = e.expected.take(r.Export.Volume)
 	a, err := e.query(ctx, &asked, door.AskInfo)
 	switch {
 	case err != nil:
@@ -111,6 +118,7 @@ func (e *exports) addTenant(ctx context.Context, c *nbd.Client, id proc.ID, name
 		}
 	}
 	r.Process = true
+	r.Successor = a.Tokens.Succeeds
 	r.Export.Token = writers.TokenAbove(a.Tokens.Highest, rand.Uint64())
 	if r.Export.Token <= a.Tokens.Highest {
 		return nil, fmt.Errorf("%w: client %q has used the highest token; choose another client= name", nbd.ErrNotPermitted, r.Identity)
@@ -169,7 +177,7 @@ func (e *exports) originOf(c *nbd.Client, r door.Request, t *tenant) (o door.Ori
 		o.Closed = func(left bool) { e.tenants.drop(t, c, left) }
 	}
 	switch {
-	case !r.Unnamed || r.Export.Token != 0 && !r.Process:
+	case !r.Unnamed || r.Export.Token != 0 && !r.Process, t != nil && t.Request.Successor:
 		return o
 	case c.PID != 0:
 		o.Program = "process " + strconv.Itoa(c.PID)

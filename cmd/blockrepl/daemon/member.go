@@ -57,6 +57,8 @@ func (m *backend) findWith(r *door.Request, writes, ok bool) (*volume.Volume, vo
 		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil, Reconnects: r.Reconnects(),
 		Resends: r.Resends || want.Reconnects, Stays: r.Stays, Continues: !r.Handshake.IsZero(),
 		Begin: want.Begin, Since: record.Seq(want.Since), Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
+	// A server of the previous release would end a successor's arrival at the holder's next attach.
+	info.Successor = r.Successor && m.server.Directory().Upgraded()
 	if !r.Via.IsZero() {
 		info.Addr += " via " + r.Via.String()
 	}

@@ -174,7 +174,7 @@ func TestPackageOperationsKeepData(t *testing.T) {
 	}
 	for _, file := range []string{"usr/bin/blockrepl", "usr/lib/systemd/system/blockrepl.service", "usr/lib/systemd/system/blockrepl-attach@.service",
 		"usr/lib/systemd/system/blockrepl-shares.service", "usr/lib/udev/rules.d/59-blockrepl-shares.rules", "usr/lib/systemd/system-preset/50-blockrepl.preset",
-		"usr/lib/systemd/system/blockrepl-docker.service", "usr/share/perl5/PVE/Storage/Custom/BlockreplPlugin.pm"} {
+		"usr/lib/systemd/system/blockrepl-docker.service", "etc/libvirt/hooks/qemu.d/blockrepl", "usr/share/perl5/PVE/Storage/Custom/BlockreplPlugin.pm"} {
 		if !exists(r.path(file)) {
 			t.Errorf("the package brings no %s", file)
 		}

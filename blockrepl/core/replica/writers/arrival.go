@@ -26,6 +26,9 @@ type Arrival struct {
 	Handshake Handshake `json:"handshake"`
 	// View is 0 until the client has read data; see view.go. Invariant: all arrivals of a client have the same View.
 	View record.Seq `json:"view,omitempty"`
+	// Successor is set for the announced target of a migration. It may follow a holder of any name, as a namesake may, and
+	// its token is above those of all names. Invariant: all arrivals of a client have the same Successor.
+	Successor bool `json:"successor,omitempty"`
 }
 
 // isOf reports whether a belongs to the client with this identity and token. Only a token shows that.
@@ -47,6 +50,12 @@ func (t *ClientMap) ArrivalOf(identity string, token uint64) (_ Arrival, found b
 	return Arrival{}, false
 }
 
+// IsSuccessor reports whether the client with this identity and token has arrived as a successor, and has not attached.
+func (t *ClientMap) IsSuccessor(identity string, token uint64) bool {
+	a, _ := t.ArrivalOf(identity, token)
+	return a.Successor
+}
+
 // Knows reports whether announcing a would add nothing, because a is listed, or its client has attached.
 func (t *ClientMap) Knows(a Arrival) bool {
 	switch i := slices.IndexFunc(t.Arrivals, a.isSameConnection); {
@@ -60,15 +69,16 @@ func (t *ClientMap) Knows(a Arrival) bool {
 }
 
 // Keeper returns the arrival that holds an unshared volume while no client is attached. That is the oldest one with a token
-// and the name of the last writer, such as a VM after its migration or restore. A client of another name may only be
-// reading, which NBD does not show, so it keeps nobody out.
+// that is a successor or has the name of the last writer, such as a VM after its migration or restore. Any other client may
+// only be reading, which NBD does not show, so it keeps nobody out.
 func (t *ClientMap) Keeper() (_ Arrival, found bool) {
 	if len(t.Arrivals) == 0 || t.Holder() != nil {
 		return Arrival{}, false
 	}
 	lastWriter := t.Rival("", false).Identity
 	for _, a := range t.Arrivals {
-		if a.Token != 0 && a.Identity == lastWriter && !t.outdates(a.View) {
+		continuesWriter := a.Successor || a.Identity == lastWriter
+		if a.Token != 0 && continuesWriter && !t.outdates(a.View) {
 			return a, true
 		}
 	}
@@ -82,6 +92,17 @@ func (t *ClientMap) HighestToken(identity string) uint64 {
 		if a.Identity == identity {
 			token = max(token, a.Token)
 		}
+	}
+	return token
+}
+
+// HighestTokenOfAll is like HighestToken, for all identities.
+func (t *ClientMap) HighestTokenOfAll() (token uint64) {
+	for _, e := range t.Entries {
+		token = max(token, e.Token)
+	}
+	for _, a := range t.Arrivals {
+		token = max(token, a.Token)
 	}
 	return token
 }
@@ -121,6 +142,7 @@ func (t *ClientMap) arrive(a Arrival) {
 	for i := range t.Arrivals {
 		if o := &t.Arrivals[i]; o.isOf(a.Identity, a.Token) {
 			o.View = cmp.Or(first.View, a.View)
+			o.Successor = first.Successor || a.Successor
 		}
 	}
 	t.trimArrivals()
@@ -151,6 +173,8 @@ func (t *ClientMap) takeArrivals(match func(Arrival) bool) (taken []Arrival) {
 // source.
 func (a Arrival) outlasts(m *MarkPayload, shared bool) bool {
 	switch {
+	case a.Successor:
+		return !m.Takeover && a.Token > m.Token
 	case a.Identity != m.Identity:
 		return shared
 	case a.Token != 0:

@@ -71,7 +71,7 @@ func (t *ClientMap) Overtaken(c Tenure, h Handshake, shared bool) bool {
 	if h.IsZero() || rival.Gen <= h.Seq || isReserved(rival.Identity) {
 		return false
 	}
-	if rival.Identity == c.Identity && c.Token > rival.Token {
+	if rival.Identity == c.Identity && c.Token > rival.Token || t.IsSuccessor(c.Identity, c.Token) {
 		return false // a higher token is newer, whenever it was opened
 	}
 	if theirs := t.handshakeOf(rival.Gen); !theirs.IsZero() {

@@ -66,6 +66,30 @@ func TestOnlyAWriteOutdatesAView(t *testing.T) {
 	}
 }
 
+func TestSuccessorOutlastsOnlyItsPredecessors(t *testing.T) {
+	for name, c := range map[string]struct {
+		then MarkPayload
+		want bool
+	}{
+		"the source reconnects": {MarkPayload{Identity: "a", Token: 1, Handshake: Handshake{Time: 9}}, true},
+		"a takeover":            {MarkPayload{Identity: "c", Takeover: true}, false},
+		"a later successor":     {MarkPayload{Identity: "c", Token: 3}, false},
+	} {
+		var h history
+		opened := Handshake{Time: 2}
+		h.add(arrives(Arrival{Identity: "b", Token: 2, Handshake: Handshake{Time: 1}, Successor: true}), arrives(Arrival{Identity: "b", Token: 2, Handshake: opened}))
+		h.add(c.then.Record())
+		target := Tenure{Identity: "b", Token: 2}
+		_, lost := h.Numbered.TakenFrom(target, false)
+		if got := h.Numbered.IsSuccessor("b", 2); got != c.want || lost == c.want {
+			t.Errorf("%s: it is a successor: %t, and has lost the volume: %t", name, got, lost)
+		}
+		if c.want && h.Numbered.Overtaken(target, opened, false) {
+			t.Errorf("%s: the successor is overtaken", name)
+		}
+	}
+}
+
 func TestClientKeepsItsFirstViewOverAllConnections(t *testing.T) {
 	var h history
 	h.add(MarkPayload{Identity: "vm", Token: 1}.Record(), arrives(Arrival{Identity: "vm", Token: 2, Handshake: Handshake{Time: 1}}))
