@@ -114,13 +114,15 @@ type ClusterVolume struct {
 	// Findings are the values from which Reason and Next are rendered.
 	Findings []Finding `json:"findings,omitempty"`
 	// Server is the server that reported State: the master, if it responds. It is "" for an unreachable volume.
-	Server      string             `json:"server"`
-	Master      string             `json:"master"`                // "" if no master is known
-	Epoch       string             `json:"epoch"`                 // identifies the term of the volume's master
-	InSync      []string           `json:"in_sync"`               // the servers whose copies have every completed write
-	Roster      []MemberStatus     `json:"roster"`                // the members and their roles
-	Shared      bool               `json:"shared"`                // several clients may write at the same time
-	Holder      string             `json:"holder"`                // the client that has the sole right to write, or ""
+	Server string         `json:"server"`
+	Master string         `json:"master"`  // "" if no master is known
+	Epoch  string         `json:"epoch"`   // identifies the term of the volume's master
+	InSync []string       `json:"in_sync"` // the servers whose copies have every completed write
+	Roster []MemberStatus `json:"roster"`  // the members and their roles
+	Shared bool           `json:"shared"`  // several clients may write at the same time
+	Holder string         `json:"holder"`  // the client that has the sole right to write, or ""
+	// HolderHosts lists the hosts on which a client of that name is connected for writing; see ClientStatus.Host.
+	HolderHosts []string           `json:"holder_hosts,omitempty"`
 	Slowest     *ServerWait        `json:"slowest,omitempty"`     // nil while nothing is written
 	Lags        []ServerLag        `json:"lags,omitempty"`        // connected servers that lack records
 	Resyncs     []ServerResync     `json:"resyncs,omitempty"`     // the resyncs that are running

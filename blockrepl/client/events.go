@@ -73,6 +73,7 @@ const (
 	EventFailed     EventKind = "failed"      // a disk failed, or cannot be opened yet, so this server stops serving its copy (what, err)
 	EventRecovered  EventKind = "recovered"   // the volume's image could be opened on a retry
 	EventTakeover   EventKind = "takeover"    // a client took the volume from another (client, holder, server)
+	EventShutOut    EventKind = "shut-out"    // a client that may not write tries to, such as a VM that has lost its volume (client, host, reason)
 	EventRolledBack EventKind = "rolled-back" // the volume went back to a snapshot (bookmark, before)
 	// EventSnapshotGone: the server could not keep a snapshot, or its retention has ended (bookmark, reason).
 	EventSnapshotGone EventKind = "bookmark-gone"
@@ -150,7 +151,7 @@ var EventKinds = []EventKind{
 	EventStarted, EventStopped, EventDiskFull, EventDiskRoom,
 	EventCreated, EventCloned, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
-	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventSnapshotGone, EventSnapshotRemoved, EventSnapshotLost, EventArchiveGap, EventBackupDiffers, EventBackupMended,
+	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventShutOut, EventRolledBack, EventSnapshotGone, EventSnapshotRemoved, EventSnapshotLost, EventArchiveGap, EventBackupDiffers, EventBackupMended,
 	EventActivated, EventSuperseded, EventRestoreJobOver,
 	EventSettings, EventCameBackEmpty, EventClockWrong, EventClockRight,
 	EventDiskFailed, EventDiskBack, EventRebuild, EventFileMissing, EventFileSaved,

@@ -172,6 +172,8 @@ type ClientStatus struct {
 	Reads    uint64    `json:"reads"`     // the number of its read requests
 	Writes   uint64    `json:"writes"`    // the number of its write requests
 	ReadOnly bool      `json:"read_only"` // the connection cannot write
+	// Host is the id of the server on the client's host, or else the client's address.
+	Host string `json:"host,omitempty"`
 }
 
 // PeerStatus is another server as this one sees it. Durable, Applied and the

@@ -32,7 +32,8 @@ const ownAddr = "this server"
 
 // ClientInfo identifies a client and its options.
 type ClientInfo struct {
-	Addr     string // host, for display
+	Addr     string // for display
+	Host     string // the id of the server on the client's host, or else the client's address
 	Export   string // the volume name that the client used; "" for the current one
 	Identity string // the certificate's name, the client= option of the export name, or the address
 	Unnamed  bool   // Identity is the address, which several clients may share
@@ -64,6 +65,8 @@ type ClientInfo struct {
 	Stays bool
 	// Successor is set while the client's door announces it as the target of a migration; see writers.Arrival.
 	Successor bool
+	// OnlyRead marks a process that has not written, and that its door reconnects as a reader if it is refused.
+	OnlyRead bool
 	// Inherited holds the bars that the previous volume of the name Export has left for the client.
 	Inherited writers.Inheritance
 	// Gone reports whether the client has closed the socket. It may be nil.

@@ -121,7 +121,8 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 // Attach checks the trail like Resume, attaches the client as its first write would, and returns the attachment's
 // generation (its record number). The master rejects the attachment if a rival has attached between the two steps.
 // Other errors are those of Write.Done.
-func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
+func (c *Conn) Attach(ctx context.Context, t Trail) (_ record.Seq, err error) {
+	defer func() { c.v.noteAttach(&c.info, err) }()
 	if err := c.checkWrite(&Write{Kind: OpZero, Len: 1}); err != nil {
 		return 0, err
 	}

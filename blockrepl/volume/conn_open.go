@@ -24,7 +24,8 @@ import (
 // Connect returns ErrAborted if the volume has failed here, this server is excluded because its disk is full or hangs,
 // or the wait exceeds the I/O timeout. It returns an OldTokenError if the client has used a newer token or lost the
 // volume, and a BarredError if the client is barred.
-func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
+func (v *Volume) Connect(ctx context.Context, info ClientInfo) (_ *Conn, err error) {
+	defer func() { v.noteConnect(&info, err) }()
 	c, holder, err := v.connect(ctx, info)
 	for try := 1; try < connectTries && err == nil && c.outdated(ctx, holder); try++ {
 		_ = c.Close() // never fails

@@ -39,6 +39,7 @@ type Local struct {
 	ImagePlace     string // Image, or the setting that names its thin pool
 	SizeBytes      int64
 	Clients        []client.ClientStatus
+	ShutOut        []ShutOut
 	Work           *client.WorkStatus // nil if none is running
 
 	Retry         time.Duration         // the longest interval between attempts to open the image
@@ -104,6 +105,7 @@ func (v *Volume) Local() Local {
 		l.Late, l.DiskNext, l.DiskFault = v.explainClosed(*why)
 	}
 	l.Missing = v.missing()
+	l.ShutOut = v.shutOuts.trying(v.host.Clock())
 	if v.scanning.Load() {
 		l.Unseen = unknownContentText(v.opt.Image)
 	}
@@ -120,7 +122,7 @@ func (cs *clients) status() []client.ClientStatus {
 	list := []client.ClientStatus{}
 	for _, c := range cs.list() {
 		list = append(list, client.ClientStatus{
-			Addr: c.info.Addr, Identity: c.info.Identity, Since: c.since,
+			Addr: c.info.Addr, Host: c.info.Host, Identity: c.info.Identity, Since: c.since,
 			Reads: c.reads.Load(), Writes: c.writes.Load(), ReadOnly: c.readOnly,
 		})
 	}

@@ -139,6 +139,7 @@ type Volume struct {
 	work          atomic.Pointer[work] // the operation of the last BeginWork
 	ages          ages
 	readErrors    unreadable
+	shutOuts      shutOuts
 	lateReads     atomic.Int64                  // the reads that have been in the image for longer than the I/O timeout
 	hangPosted    atomic.Bool                   // the last replica.ImageHung said that the image hangs
 	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck

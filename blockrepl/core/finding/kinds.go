@@ -23,6 +23,7 @@ var (
 	MissingFiles        = define(Description{Kind: "files-missing", FollowsState: true})
 	NameConflict        = define(Description{Kind: "name-conflict", FollowsState: true})
 	Replacement         = define(Description{Kind: "replacement", FollowsState: true})
+	ShutOut             = define(Description{Kind: "client-shut-out", Severity: client.SeverityError, Summary: "a client is shut out"})
 	SlowServer          = define(Description{Kind: "slow-server", Severity: client.SeverityHint})
 	Unhealable          = define(Description{Kind: "unhealable", Severity: client.SeverityHint, Label: "may not heal"})
 	Note                = define(Description{Kind: "note", Severity: client.SeverityHint})

@@ -77,7 +77,12 @@ type Options struct {
 	// Greeted is the time at which the server accepted the client's connection. Zero means now.
 	Greeted time.Time
 	Origin  Origin
+	// MustWrite makes Open return ErrReadOnly in place of a read-only Disk.
+	MustWrite bool
 }
+
+// ErrReadOnly means that a client which must write is offered the volume read-only.
+var ErrReadOnly = errors.New("the client may only read")
 
 // Open connects a client to a volume. ctx is the context of the client's connection. Errors are those of nbd.Exports.
 func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk, nbd.Info, error) {
@@ -96,6 +101,11 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 		disk.Close()
 		o.Layout.Shared = true
 		return d.Open(ctx, r, c, o)
+	}
+	if err == nil && l.Info.ReadOnly && o.MustWrite { // before the Disk runs, because its end would close the client's connection
+		disk.discard(l)
+		disk.Close()
+		return nil, nbd.Info{}, ErrReadOnly
 	}
 	if err == nil {
 		disk.openedAt = l.Position().Seq

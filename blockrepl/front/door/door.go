@@ -46,6 +46,8 @@ type Request struct {
 	Process bool `json:",omitempty"`
 	// Watched is set if the door's server has bound the client's process to this volume, whoever has chosen the token.
 	Watched bool `json:",omitempty"`
+	// OnlyRead is set for a process's later connection if the process has not written; see volume.ClientInfo.
+	OnlyRead bool `json:",omitempty"`
 	// Successor goes with AskInfo and AskArrive for the announced target of a migration (rule D13).
 	Successor bool `json:",omitempty"`
 	// Departure goes with AskRelease.

@@ -137,11 +137,15 @@ func merge(all []statement) client.ClusterVolume {
 		if w.member() != client.RoleWitness {
 			v.Served = append(v.Served, w.Served)
 		}
+		if w.Holder == v.Holder {
+			v.HolderHosts = append(v.HolderHosts, w.HolderHosts...)
+		}
 		if i > 0 {
 			findings = add(&v, findings, w)
 		}
 	}
 	finding.SetVolume(&v, findings)
+	v.HolderHosts = slices.Compact(slices.Sorted(slices.Values(v.HolderHosts)))
 	v.MasterStays, v.Hint = following(&v, all)
 	slices.SortFunc(v.Scrubs, func(a, b client.ServerScrub) int { return strings.Compare(a.Server, b.Server) })
 	slices.SortFunc(v.Disks, func(a, b client.CopyDisk) int { return strings.Compare(a.Server, b.Server) })

@@ -12,6 +12,8 @@
 package overview
 
 import (
+	"slices"
+
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 )
@@ -59,7 +61,8 @@ type Word struct {
 	Placement   *client.Placement         `json:"placement,omitempty"`
 	OnDegraded  string                    `json:"on_degraded,omitempty"`
 
-	DefaultPolicy bool `json:"default_policy,omitempty"`
+	DefaultPolicy bool     `json:"default_policy,omitempty"`
+	HolderHosts   []string `json:"holder_hosts,omitempty"`
 }
 
 // Elsewhere holds a server's findings about a volume, worded for a reader on another server: they name the server
@@ -89,7 +92,18 @@ func word(v *client.VolumeStatus, server string) Word {
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
 		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move, Limits: v.Limits, Disk: v.Disk, Placement: v.Placement,
 		Archive: ofSender(v.Archive), Standby: v.Standby, OnDegraded: v.OnDegraded, DefaultPolicy: v.DefaultPolicy,
+		HolderHosts: holderHosts(v),
 	}
+}
+
+// holderHosts returns the hosts from which a client with the holder's name is connected to one server for writing.
+func holderHosts(v *client.VolumeStatus) (hosts []string) {
+	for _, c := range v.Clients {
+		if c.Identity == v.Holder && !c.ReadOnly && c.Host != "" && !slices.Contains(hosts, c.Host) {
+			hosts = append(hosts, c.Host)
+		}
+	}
+	return hosts
 }
 
 // ofSender returns the archive status a if the reporting server is the one that sends the volume to the archive, and

@@ -69,6 +69,9 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	t.scrubbed(here)
 	t.snapshots(here.SnapshotFindings)
 	t.missing(here.Missing)
+	for _, s := range here.ShutOut {
+		t.add(finding.ShutOut, s.String(), finding.Manual("stop that client's VM or program on "+s.Host))
+	}
 	if why := archiveTrouble(st.Archive); why != "" {
 		t.add(finding.LateArchive, say.Text("{at}%s", why), finding.Run("backup status"))
 		st.Archive.Late = true

@@ -356,11 +356,20 @@ func milliText(ms float64) string {
 func clientsText(v *client.ClusterVolume) string {
 	switch n := v.Clients(); {
 	case v.Holder != "":
-		return v.Holder
+		return holderText(v.Holder, v.HolderHosts)
 	case n > 0:
 		return strconv.Itoa(n)
 	}
 	return "-"
+}
+
+// holderText names a volume's holder with its host, unless the name shows the host already.
+func holderText(name string, hosts []string) string {
+	on := strings.Join(hosts, " and ")
+	if on == "" || on == name || strings.HasSuffix(name, "@"+on) {
+		return name
+	}
+	return name + " on " + on
 }
 
 // detail renders the master's full view of the requested volume.

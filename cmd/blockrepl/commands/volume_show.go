@@ -148,7 +148,7 @@ func (v *shownVolume) facts(st *client.ClusterStatus) [][2]string {
 	list := [][2]string{{"volume", v.Name}, {"uuid", v.UUID}, {"project", projectFact(v.Project, st.Projects)},
 		{"size", fmt.Sprintf("%s (%d bytes)", units.Bytes(v.SizeBytes), v.SizeBytes)},
 		{"state", stateText(v.State, v.Standby.StateOrNone())}, {"standby", standbyFact(v.Standby)},
-		{"reason", v.Reason}, {"next", v.Next}, {"master", cmp.Or(v.Master, "none")}, {"writer", v.Holder}}
+		{"reason", v.Reason}, {"next", v.Next}, {"master", cmp.Or(v.Master, "none")}, {"writer", holderText(v.Holder, v.HolderHosts)}}
 	add := func(title string, texts ...string) {
 		for _, text := range texts {
 			list = append(list, [2]string{title, text})

@@ -171,9 +171,6 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
-	if info.ReadOnly && t.mustWrite(c) {
-		return nil, info, errors.Join(e.refuseReadOnly(ctx, t.target), d.Close())
-	}
 	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly && !t.Export.ReadOnly, sizeBytes: info.Size, team: door.TeamOf(d)}); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
@@ -210,7 +207,11 @@ func (e *exports) connect(ctx context.Context, v visit, c *nbd.Client) (volumeDi
 	if v.failsOver() && !v.needsDoorToFence() {
 		return e.openDirect(ctx, &v.Request, c)
 	}
-	return e.openDoor(ctx, v, c)
+	d, info, err := e.openDoor(ctx, v, c)
+	if errors.Is(err, door.ErrReadOnly) {
+		err = e.refuseReadOnly(ctx, v.target)
+	}
+	return d, info, err
 }
 
 // offer returns what the client is told of the export. A writer with the option "reconnects" is asked to use only one
@@ -252,7 +253,7 @@ func (e *exports) openDoor(ctx context.Context, t visit, c *nbd.Client) (*door.D
 		t.layout.ID = first.volume.UUID()
 	}
 	return e.door.Open(ctx, t.Request, c, door.Options{Layout: t.layout, Here: t.here, Patient: onThisHost(c.Addr) && !t.failsOver(), Greeted: c.Since,
-		Origin: e.originOf(c, t.Request, t.tenant)})
+		Origin: e.originOf(c, t.Request, t.tenant), MustWrite: t.mustWrite(c) && !t.OnlyRead})
 }
 
 // failsOver reports whether the client goes to another server by itself if this server's copy fails, as its token shows.

@@ -139,6 +139,7 @@ func (v *visit) continueTenure() error {
 	v.Export.Token = first.Export.Token
 	v.Export.Takeover = v.Export.Takeover && !v.before.served
 	v.Export.ReadOnly = v.Export.ReadOnly || v.before.reads || v.before.lost
+	v.OnlyRead = v.before.served && v.before.unwritten && !v.Export.ReadOnly
 	return nil
 }
 
@@ -148,9 +149,8 @@ func (v *visit) continueTenure() error {
 func (e *exports) connectOrRead(ctx context.Context, v visit, c *nbd.Client) (volumeDisk, nbd.Info, error) {
 	d, info, err := e.connect(ctx, v, c)
 	lost := v.before.lost
-	hasOnlyRead := v.before.served && v.before.unwritten && !v.Export.ReadOnly
 	switch {
-	case !hasOnlyRead:
+	case !v.OnlyRead:
 	case err == nil && info.ReadOnly:
 		lost = true
 		if err := e.tenants.noteLost(v.tenant); err != nil {

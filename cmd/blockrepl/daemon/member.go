@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,6 +60,11 @@ func (m *backend) findWith(r *door.Request, writes, ok bool) (*volume.Volume, vo
 		Begin: want.Begin, Since: record.Seq(want.Since), Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
 	// A server of the previous release would end a successor's arrival at the holder's next attach.
 	info.Successor = r.Successor && m.server.Directory().Upgraded()
+	info.OnlyRead = r.OnlyRead
+	info.Host = r.Addr
+	if onThisHost(r.Addr) {
+		info.Host = cmp.Or(r.Via, m.server.ID()).String()
+	}
 	if !r.Via.IsZero() {
 		info.Addr += " via " + r.Via.String()
 	}
