@@ -70,3 +70,20 @@ type ExpectReport struct {
 func (c *Client) Expect(ctx context.Context, q ExpectRequest) (ExpectReport, error) {
 	return post[ExpectReport](ctx, c, ExpectPath, q)
 }
+
+// ReleaseRequest is the body of POST /v1/volumes/{name}/release, which any server accepts.
+type ReleaseRequest struct {
+	Disconnect bool `json:"disconnect,omitempty"` // release the volume although its client is connected
+	DryRun     bool `json:"dry_run,omitempty"`    // run the checks, and change nothing
+}
+
+// ReleaseReport is the response to a ReleaseRequest.
+type ReleaseReport struct {
+	Volume  string   `json:"volume"`            // the volume's name
+	Clients []string `json:"clients,omitempty"` // the clients that have lost the volume; none if it was free
+}
+
+// Release frees a volume whose client's host is dead. That client never writes again, as after a takeover.
+func (c *Client) Release(ctx context.Context, volume string, q ReleaseRequest) (ReleaseReport, error) {
+	return command[ReleaseReport](ctx, c, volume, "release", q)
+}

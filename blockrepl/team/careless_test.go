@@ -42,7 +42,7 @@ var chores = [][]request{
 	{{"PATCH" + ofVolume, "$A", `{"name":"$B"}`}},
 	{{"PATCH" + ofVolume, "$A", `{"size_bytes":2097152}`}},
 	{{"PATCH" + ofVolume, "$A", `{"history_seconds":600,"keep_bytes":1099511627776}`}},
-	{{post + "/fence", "$A", `{"client":"old","token":7}`}, {post + "/admit", "$A", `{"client":"old"}`}},
+	{{post + "/fence", "$A", `{"client":"old","token":7}`}, {post + "/admit", "$A", `{"client":"old"}`}, {post + "/release", "$A", "{}"}},
 	{{post + "/begin-import", "$B", oneMiB}, {post + "/finish-import", "$B.partial", "{}"}},
 
 	{{"POST /v1/bookmarks", "", `{"volumes":["$A"],"name":"$S-held","hold":true}`}},

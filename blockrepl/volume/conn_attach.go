@@ -191,6 +191,11 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 	if newest, err := v.Token(ctx, identity); err != nil || newest >= token {
 		return err
 	}
+	return v.takeOverAndLeave(ctx, identity, token)
+}
+
+// takeOverAndLeave takes the volume over as the client identity, and returns once that client has left again.
+func (v *Volume) takeOverAndLeave(ctx context.Context, identity string, token uint64) error {
 	c, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: identity, Token: token, Takeover: true})
 	if err != nil {
 		return err

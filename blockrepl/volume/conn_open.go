@@ -239,7 +239,8 @@ func (v *Volume) WhyReadOnly(ctx context.Context, info ClientInfo) (string, erro
 	}
 	return askLoop(ctx, v, func() string {
 		if holder := v.rep.HolderAgainst(writers.Tenure{}); holder != "" {
-			return fmt.Sprintf("client %q holds it; stop that client", holder)
+			return fmt.Sprintf("client %q holds it; stop that client; or, if its host is dead, type `%v`; or announce a migration with `%v`",
+				holder, finding.Run("volume release", v.Name()), finding.Run("volume expect", v.Name()))
 		}
 		if v.isBarred(&info) {
 			return (&BarredError{Volume: v.Name(), Identity: info.Identity}).Error()

@@ -12,18 +12,13 @@ import (
 )
 
 // fence reports a client's highest fencing token. If q.Token is set, fence first raises the token to that value, so
-// that the client's connections with lower tokens can no longer write. It runs on the master, because another copy may
-// be resyncing.
+// that the client's connections with lower tokens can no longer write.
 func (s *service) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest) (out client.FenceReport, err error) {
 	if q.Client, err = identityOf(q.Client); err != nil {
 		return out, err
 	}
-	status, err := s.host.Server.ServingStatus(ctx, v)
-	if err != nil {
+	if err := s.onlyOnMaster(ctx, v); err != nil {
 		return out, err
-	}
-	if master := status.Config.Master(); master != s.host.Server.ID() && !master.IsZero() {
-		return out, &replica.ElsewhereError{Server: master}
 	}
 	if q.Token != 0 {
 		if err := v.Fence(ctx, q.Client, q.Token); err != nil {
@@ -35,6 +30,28 @@ func (s *service) fence(ctx context.Context, v *volume.Volume, q client.FenceReq
 		return out, err
 	}
 	out.TakenBy, err = v.TakenBy(ctx, q.Client, out.Token)
+	return out, err
+}
+
+// onlyOnMaster sends a request on to the master, because another copy may be resyncing.
+func (s *service) onlyOnMaster(ctx context.Context, v *volume.Volume) error {
+	status, err := s.host.Server.ServingStatus(ctx, v)
+	if err != nil {
+		return err
+	}
+	if master := status.Config.Master(); master != s.host.Server.ID() && !master.IsZero() {
+		return &replica.ElsewhereError{Server: master}
+	}
+	return nil
+}
+
+// release frees the volume of a client whose host is dead.
+func (s *service) release(ctx context.Context, v *volume.Volume, q client.ReleaseRequest) (out client.ReleaseReport, err error) {
+	if err := s.onlyOnMaster(ctx, v); err != nil {
+		return out, err
+	}
+	out.Volume = v.Name()
+	out.Clients, err = v.Free(ctx, q.Disconnect, q.DryRun)
 	return out, err
 }
 

@@ -118,6 +118,12 @@ func (s *service) routes() []operation.Route {
 		},
 		Handler: operation.OnVolume(operation.UnlessStandby(s.fence)),
 	}, {
+		Name:    "volume release",
+		Pattern: "POST /v1/volumes/{name}/release", Action: access.Attach, Changes: true, Forwardable: true,
+		Summary: "Free a volume whose client's host is dead.",
+		Handler: operation.OnVolume(operation.UnlessStandby(s.release)),
+		Needs:   operation.InBody(func(q *client.ReleaseRequest, n *operation.Needs) { n.Right(access.Override, q.Disconnect) }),
+	}, {
 		Name:    "volume admit",
 		Pattern: "POST /v1/volumes/{name}/admit", Action: access.Attach, Changes: true, Forwardable: true,
 		Summary: "Let a barred client write again.",

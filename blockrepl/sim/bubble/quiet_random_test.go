@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
@@ -18,7 +19,7 @@ func TestQuietClients(t *testing.T) {
 	withFixedNames(t, func(f fixedNames) {
 		f.mustRun("a", "snapshot create vol@empty")
 		q := &quietTrial{fixedNames: f, sizeKiB: 1 << 10}
-		ends := []func(*quietVM){(*quietVM).shutDown, (*quietVM).loseToTakeover, (*quietVM).loseToRollback, (*quietVM).loseToNamesake}
+		ends := []func(*quietVM){(*quietVM).shutDown, (*quietVM).loseToTakeover, (*quietVM).loseToRollback, (*quietVM).loseToNamesake, (*quietVM).loseToRelease}
 		for round := 0; round < quietRounds && !f.hasFailed(); round++ {
 			f.tracef("--- round %d", round)
 			vm := q.start()
@@ -150,6 +151,17 @@ func (vm *quietVM) shutDown() {
 
 func (vm *quietVM) loseToTakeover() {
 	vm.connect(kernelDriver, vm.anyServer(), "client=other&takeover").write().end()
+	vm.wantShutOut(vm.writes)
+}
+
+func (vm *quietVM) loseToRelease() {
+	vm.mustWrite()
+	if _, err := vm.host(vm.anyServer()).admin().Release(vm.ctx, "vol", client.ReleaseRequest{}); client.CauseOf(err) != client.CauseInUse {
+		vm.errorf("the release of the connected %v: got %v, want a refusal", vm, err)
+	}
+	vm.mustRun(vm.anyServer(), "volume release vol --disconnect --dry-run")
+	vm.mustWrite()
+	vm.mustRun(vm.anyServer(), "volume release vol --disconnect")
 	vm.wantShutOut(vm.writes)
 }
 

@@ -148,6 +148,8 @@ volume recover db
 volume recover --all
 volume admit db vm1
 volume admit none vm1
+volume release db
+volume release none
 volume resolve db --winner x
 volume resolve db --winner b
 volume resolve db --winner b --accept-loss

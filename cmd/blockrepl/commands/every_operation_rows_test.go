@@ -143,6 +143,10 @@ var operationGroups = []operationGroup{
 	}, {
 		request: `POST /v1/volumes/db/fence {"client":"client","token":7}`,
 	}, {
+		line:    "volume release db",
+		request: `POST /v1/volumes/db/release {}`,
+		unseen:  true,
+	}, {
 		line:    "volume admit db client",
 		request: `POST /v1/volumes/db/admit {"client":"client"}`,
 		form:    "do=admit&volume=db&client=client",

@@ -196,6 +196,7 @@ GET /v1/volumes/db/restored
 GET /v1/volumes/db/journal/info
 POST /v1/volumes/db/fence {"client":"x"}
 POST /v1/volumes/db/admit {"client":"x"}
+POST /v1/volumes/db/release {"dry_run":true}
 POST /v1/archive/resolve {"name":"db"}
 POST /v1/balance {"dry_run":true}
 POST /v1/level {"dry_run":true}

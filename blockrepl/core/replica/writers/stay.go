@@ -71,3 +71,17 @@ func (t *ClientMap) ArrivalsUpTo(last Arrival) []Arrival {
 // TokenAbove returns the lowest token above highest that ends in the bits of tag. Two clients that begin at the same
 // moment thus get different tokens, by which Tenure tells them apart.
 func TokenAbove(highest, tag uint64) uint64 { return (highest | tagMask) + 1 + tag&tagMask }
+
+// Claimants returns the names of the clients that are attached or have arrived, in ascending order.
+func (t *ClientMap) Claimants() (names []string) {
+	for _, e := range t.Entries {
+		if e.Attached {
+			names = append(names, e.Identity)
+		}
+	}
+	for _, a := range t.Arrivals {
+		names = append(names, a.Identity)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
