@@ -24,6 +24,8 @@ const (
 type Directory struct {
 	ID      string `json:"id"`      // identifies the volume
 	Servers []Addr `json:"servers"` // the NBD addresses of the copies that answered
+	// Namesake is another host from which a client with the asker's name is connected for writing, or "".
+	Namesake string `json:"namesake,omitempty"`
 }
 
 // ServerList holds the addresses of a volume's servers that a client has learned beyond those it was given. The

@@ -204,6 +204,16 @@ func (cs *clients) noteLeft(c *Conn) {
 // Conns returns the volume's connections, the oldest first.
 func (v *Volume) Conns() []*Conn { return v.clients.list() }
 
+// Namesake returns another host from which a client with the name in info is connected here for writing, or "".
+func (v *Volume) Namesake(info *ClientInfo) string {
+	for _, c := range v.clients.list() {
+		if o := &c.info; o.Identity == info.Identity && o.Host != info.Host && !c.readOnly {
+			return o.Host
+		}
+	}
+	return ""
+}
+
 // Forget notes that a client has left, whose connection to this server has broken earlier, or is about to end on the
 // route in info.
 func (v *Volume) Forget(info ClientInfo) {

@@ -92,6 +92,7 @@ func (a *attachment) check() (err error) {
 		return term.Usagef("attach: %w", err)
 	}
 	if a.Client == "" {
+		a.namedByHost = true
 		if a.Client, err = os.Hostname(); err != nil {
 			return term.Usagef("attach: %w; name this client with --client", err)
 		}

@@ -62,6 +62,8 @@ type attachment struct {
 	resendOnlyRetry time.Time // when to retry switchToResendOnly
 	hungUpChecks    int       // consecutive checks that found the socket closed without a kernel event
 	size            int64     // minimum size of the volume, in bytes
+	namedByHost     bool      // Client is the default, the host's name
+	mayHaveNamesake bool      // the device is new, and another host of this name must not lose the volume to it
 	warned          bool      // the warning about a small send buffer was logged
 	waitReason      string
 	waitLogged      time.Time // when waitReason was logged
@@ -156,6 +158,7 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 		return nil, err
 	} else {
 		a.setTenure(client.NewTenure(a.Takeover))
+		a.mayHaveNamesake = a.namedByHost && !a.Takeover && !a.ReadOnly && !a.showsFixedState()
 	}
 	conn, err := a.dialAny(ctx, !again && !a.Wait)
 	if err != nil {

@@ -77,7 +77,7 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 		err := errors.Join(errs...)
 		_, refused := errors.AsType[*client.OldTokenError](err)
 		switch {
-		case once && (!masterless || refused || errors.Is(err, errHeld) || time.Since(began) > masterWait):
+		case once && (!masterless || refused || isHeld(err) || time.Since(began) > masterWait):
 			return nil, refusedOnce(err, refused)
 		case refused && !warned:
 			warned = true
@@ -116,7 +116,7 @@ func refusedOnce(err error, refused bool) error {
 		f.Code = term.ExitRefused
 		f.Next = "end the use of the volume by that client (umount), then attach with another --client and --takeover"
 	}
-	if errors.Is(err, errHeld) {
+	if isHeld(err) {
 		f.Code = term.ExitRefused
 	}
 	return f
@@ -124,6 +124,8 @@ func refusedOnce(err error, refused bool) error {
 
 var errHeld = finding.Errorf("offers the volume read-only, because another client holds it: take it over with --takeover, or attach with --readonly; if `%v` calls it a standby or superseded, it takes no writer until it is activated",
 	finding.Run("status"))
+
+func isHeld(err error) bool { return errors.Is(err, errHeld) || errors.Is(err, errNamesake) }
 
 // open opens the export at one server. It opens the live volume through a.tenure, which chooses the fencing token and
 // refuses a device that has lost the volume.
@@ -149,6 +151,11 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialWait)
 	defer cancel()
+	if a.mayHaveNamesake && !a.admitted {
+		if err := a.checkNoNamesake(ctx, server); err != nil {
+			return nil, err
+		}
+	}
 	conn, err := a.open(ctx, server)
 	if err != nil {
 		return nil, err

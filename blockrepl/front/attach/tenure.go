@@ -3,6 +3,8 @@ package attach
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -90,6 +92,23 @@ func (a *attachment) checkOnlyWriter(ctx context.Context, backendIDs map[string]
 		}
 	}
 	return nil
+}
+
+var errNamesake = errors.New("another host with this host's name has the volume attached")
+
+// checkNoNamesake refuses to replace the device of another host that has this host's name, as a clone of one image has. The
+// servers would take this command for that host after a reboot. A host that has rebooted still has its address, so its own
+// old connection does not count. Any other failure is left to the attempt to connect.
+func (a *attachment) checkNoNamesake(ctx context.Context, server client.Addr) error {
+	var d client.Directory
+	_ = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) error {
+		export, err := h.Info(client.ExportName{Volume: a.Volume, Client: a.Client, ID: a.ID, ReadOnly: true, Servers: true}.String())
+		return cmp.Or(err, json.Unmarshal([]byte(export.Description), &d))
+	})
+	if d.Namesake == "" {
+		return nil
+	}
+	return fmt.Errorf("%w, at %s: detach it there, or take it over with --takeover, or attach with --readonly; on a shared volume, give each host its own --client", errNamesake, d.Namesake)
 }
 
 // lookUpID returns the UUID of the volume that the command names, or "" if no server tells it. It does not bind the device

@@ -169,6 +169,8 @@ type Answer struct {
 	Tokens    *volume.Tokens `json:",omitempty"`
 	Contexts  []string       // metadata contexts
 	Addresses []client.Addr  // where the member accepts NBD clients
+	// Namesake goes with Addresses; see client.Directory.
+	Namesake string `json:",omitempty"`
 	// WhyReadOnly says why the client is offered the volume read-only, and names the cure. It is "" if nothing keeps the
 	// client from writing any more.
 	WhyReadOnly string `json:",omitempty"`

@@ -1,6 +1,7 @@
 package door
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -211,8 +212,9 @@ func (d *Door) Query(ctx context.Context, r *Request, l Layout, q Question) (Ans
 	return a, forNewClient(err)
 }
 
-// Addresses returns the NBD addresses of the copies that answer within addressTimeout.
-func (d *Door) Addresses(ctx context.Context, r *Request, l Layout) (found []client.Addr) {
+// Addresses returns the NBD addresses of the copies that answer within addressTimeout, and the first
+// Answer.Namesake.
+func (d *Door) Addresses(ctx context.Context, r *Request, l Layout) (found []client.Addr, namesake string) {
 	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
 	defer cancel()
 	for _, reply := range relay.AskAll(ctx, l.Copies, func(ctx context.Context, id record.ServerID) (Answer, error) {
@@ -220,9 +222,10 @@ func (d *Door) Addresses(ctx context.Context, r *Request, l Layout) (found []cli
 	}) {
 		if reply.Err == nil {
 			found = append(found, reply.Answer.Addresses...)
+			namesake = cmp.Or(namesake, reply.Answer.Namesake)
 		}
 	}
-	return found
+	return found, namesake
 }
 
 func (d *Door) query(ctx context.Context, id record.ServerID, r *Request, q Question) (Answer, error) {

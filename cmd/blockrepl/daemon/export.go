@@ -136,8 +136,9 @@ func (e *exports) Describe(ctx context.Context, c *nbd.Client, name string) (nbd
 	if err != nil || !t.Export.Servers {
 		return t.offer(a.Info), err
 	}
-	addrs := slices.DeleteFunc(e.door.Addresses(ctx, &t.Request, t.layout), func(a client.Addr) bool { return a.Local() && !onThisHost(c.Addr) })
-	text, err := json.Marshal(client.Directory{ID: t.ID.String(), Servers: addrs})
+	addrs, namesake := e.door.Addresses(ctx, &t.Request, t.layout)
+	addrs = slices.DeleteFunc(addrs, func(a client.Addr) bool { return a.Local() && !onThisHost(c.Addr) })
+	text, err := json.Marshal(client.Directory{ID: t.ID.String(), Servers: addrs, Namesake: namesake})
 	a.Info.Description = string(text)
 	return a.Info, err
 }

@@ -139,6 +139,7 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 	case err != nil:
 	case q == door.AskAddresses:
 		a.Addresses = publicAddresses(m.config())
+		a.Namesake = v.Namesake(&info)
 	case q == door.AskContexts:
 		a.Contexts = dirtyBitmaps(ctx, v)
 	case q == door.AskHurry:
