@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -301,6 +302,22 @@ func TestQEMUThatMayNotWriteIsRefusedAtItsHandshake(t *testing.T) {
 	for _, m := range []manner{likeNBDClient, {blockStatus: true, name: true}} {
 		if c, err := m.open(t, h.exports, "vol0"); err != nil || c.Export.Flags&flagReadOnly == 0 {
 			t.Errorf("%+v: got %v, want a read-only offer", m, err)
+		}
+	}
+}
+
+func TestServerNamesANamesakeOnAnotherHost(t *testing.T) {
+	h := startVMHost(t)
+	d, _, err := h.Open(t.Context(), &nbd.Client{Addr: "192.0.2.1"}, "vol0?client=debian&token=5&begin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	for _, c := range []struct{ addr, name, want string }{{"192.0.2.2", "debian", "192.0.2.1"}, {"192.0.2.1", "debian", ""}, {"192.0.2.2", "db2", ""}} {
+		var got client.Directory
+		info, err := h.Describe(t.Context(), &nbd.Client{Addr: c.addr}, "vol0?servers&readonly&client="+c.name)
+		if err := errors.Join(err, json.Unmarshal([]byte(info.Description), &got)); err != nil || got.Namesake != c.want {
+			t.Errorf("%s at %s: got %q, %v; want %q", c.name, c.addr, got.Namesake, err, c.want)
 		}
 	}
 }

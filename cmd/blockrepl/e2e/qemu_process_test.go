@@ -44,6 +44,17 @@ func (q *qemuClient) writes(pattern int) *qemuClient {
 	return q
 }
 
+// mayNotWrite has QEMU write, and expects the error EPERM.
+func (q *qemuClient) mayNotWrite() {
+	q.t.Helper()
+	q.do("write -P 101 0 4k")
+	for q.lines.Scan() && !strings.Contains(q.lines.Text(), "write failed") && !strings.Contains(q.lines.Text(), "wrote") {
+	}
+	if !strings.Contains(q.lines.Text(), "not permitted") {
+		q.t.Errorf("qemu-io: got %q, want a refused write", q.lines.Text())
+	}
+}
+
 func (q *qemuClient) kill() {
 	_ = q.cmd.Process.Kill() // it may have ended
 	_ = q.cmd.Wait()         // reports the signal
@@ -135,13 +146,7 @@ func TestDefaultNameJoinsNoTwoClients(t *testing.T) {
 	for _, s := range []*server{c.doors[0], c.server("a")} {
 		first, second := startVM(t, s, volumeName), startVM(t, s, volumeName)
 		first.writes(1)
-		second.do("write -P 2 0 4k")
-		if second.lines.Scan(); !strings.Contains(second.lines.Text(), "bytes, 1 ops") {
-			t.Fatalf("got %q, want the end of the first read", second.lines.Text())
-		}
-		if second.lines.Scan(); !strings.Contains(second.lines.Text(), "not permitted") {
-			t.Errorf("the second VM at %s: got %q, want a refusal", s.id, second.lines.Text())
-		}
+		second.mayNotWrite()
 		other := mustDial(t, s, "")
 		if writesOnce(t, s, volumeName) || !other.readOnly() {
 			t.Errorf("a later client at %s may write", s.id)
@@ -186,7 +191,7 @@ func TestLaterProcessHasTheLaterTenure(t *testing.T) {
 	}
 	wantExit(t, d.command("volume", "admit", volumeName, fmt.Sprint("unix:uid=", os.Getuid())), 0)
 	startVM(t, d, volumeName).writes(5).kill()
-	old.isShutOut(d)
+	old.mayNotWrite() // it has only read, so it reconnects
 }
 
 func TestOldVMNeverReachesTheNextVolumeOfItsName(t *testing.T) {
