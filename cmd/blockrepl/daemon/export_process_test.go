@@ -47,7 +47,8 @@ func startVMHost(t *testing.T) vmHost {
 	if h.tenants, err = openTenants(t.Context(), cfg.Data, h.door.Release, log); err != nil {
 		t.Fatal(err)
 	}
-	for _, v := range cfg.Volumes { // wait for its creation
+	t.Cleanup(h.tenants.saving.Lock) // so that no save is under way while the data directory is removed
+	for _, v := range cfg.Volumes {  // wait for its creation
 		if _, err := h.connect(0, v.Name+"?readonly"); err != nil {
 			t.Fatal(err)
 		}
@@ -176,7 +177,10 @@ func TestWriterThatCannotBeRecordedIsRefused(t *testing.T) {
 	const export = "vol0?client=vm1"
 	running := h.newProcess()
 	h.mustWrite(running, export)
-	if err := os.Mkdir(h.tenants.path+atomicfile.TempSuffix, 0o700); err != nil {
+	h.tenants.saving.Lock() // the first write is being saved
+	err := os.Mkdir(h.tenants.path+atomicfile.TempSuffix, 0o700)
+	h.tenants.saving.Unlock()
+	if err != nil {
 		t.Fatal(err)
 	}
 	if err := h.write(h.newProcess(), export+"&takeover"); err == nil || !strings.Contains(err.Error(), "cannot record a new writer") {
