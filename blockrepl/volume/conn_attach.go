@@ -42,6 +42,8 @@ type Trail struct {
 	// attachment's route. It is set only for a client that cannot connect elsewhere, so any newer attachment of the
 	// client on these servers is the door's own.
 	Unsure []record.ServerID
+	// View is the commit number at the client's first read of data, if it had not attached by then; see writers/view.go.
+	View record.Seq `json:",omitempty"`
 	// Handshake and First are set for Attach. Handshake is the moment at which the client opened its connection. First
 	// is nil once the client has attached.
 	Handshake writers.Handshake `json:",omitzero"`
@@ -106,6 +108,7 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 		if !t.Handshake.IsZero() {
 			v.rep.SetHandshake(c.id, t.Handshake)
 		}
+		v.rep.SetView(c.id, t.View)
 		j := epochs.Journal{Epochs: *v.published.epochs.Load(), Last: v.Position().Seq}
 		return t.check(c.info.Identity, j, rival, v.rep.LastAttached(RollbackIdentity))
 	})
@@ -118,7 +121,8 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 // Attach checks the trail like Resume, attaches the client as its first write would, and returns the attachment's
 // generation (its record number). The master rejects the attachment if a rival has attached between the two steps.
 // Other errors are those of Write.Done.
-func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
+func (c *Conn) Attach(ctx context.Context, t Trail) (_ record.Seq, err error) {
+	defer func() { c.v.noteAttach(&c.info, err) }()
 	if err := c.checkWrite(&Write{Kind: OpZero, Len: 1}); err != nil {
 		return 0, err
 	}
@@ -187,6 +191,11 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 	if newest, err := v.Token(ctx, identity); err != nil || newest >= token {
 		return err
 	}
+	return v.takeOverAndLeave(ctx, identity, token)
+}
+
+// takeOverAndLeave takes the volume over as the client identity, and returns once that client has left again.
+func (v *Volume) takeOverAndLeave(ctx context.Context, identity string, token uint64) error {
 	c, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: identity, Token: token, Takeover: true})
 	if err != nil {
 		return err

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -22,7 +24,8 @@ import (
 // Connect returns ErrAborted if the volume has failed here, this server is excluded because its disk is full or hangs,
 // or the wait exceeds the I/O timeout. It returns an OldTokenError if the client has used a newer token or lost the
 // volume, and a BarredError if the client is barred.
-func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
+func (v *Volume) Connect(ctx context.Context, info ClientInfo) (_ *Conn, err error) {
+	defer func() { v.noteConnect(&info, err) }()
 	c, holder, err := v.connect(ctx, info)
 	for try := 1; try < connectTries && err == nil && c.outdated(ctx, holder); try++ {
 		_ = c.Close() // never fails
@@ -217,7 +220,7 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 	var barred bool
 	holder, err = askLoop(ctx, v, func() string {
 		barred = v.isBarred(&info)
-		return v.rep.StayingHolder()
+		return v.rep.HolderAgainst(writers.Tenure{Identity: info.Identity, Token: info.Token})
 	})
 	if err != nil {
 		return false, "", err
@@ -226,4 +229,22 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 		return true, holder, nil
 	}
 	return barred, "", v.checkToken(ctx, info)
+}
+
+// WhyReadOnly says why a client that asks to write gets a read-only connection, and names the cure. It names the holder
+// even if that has the client's own name, because a door keeps apart the clients that share a default name.
+func (v *Volume) WhyReadOnly(ctx context.Context, info ClientInfo) (string, error) {
+	if v.barsWriter(&info) {
+		return fmt.Sprintf("it is a standby, or its standby has taken over; see `%v`", finding.Run("volume show", v.Name())), nil
+	}
+	return askLoop(ctx, v, func() string {
+		if holder := v.rep.HolderAgainst(writers.Tenure{}); holder != "" {
+			return fmt.Sprintf("client %q holds it; stop that client; or, if its host is dead, type `%v`; or announce a migration with `%v`",
+				holder, finding.Run("volume release", v.Name()), finding.Run("volume expect", v.Name()))
+		}
+		if v.isBarred(&info) {
+			return (&BarredError{Volume: v.Name(), Identity: info.Identity}).Error()
+		}
+		return ""
+	})
 }

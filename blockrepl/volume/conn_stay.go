@@ -65,9 +65,11 @@ func (v *Volume) currentClientMap(ctx context.Context, sure bool) (writers.Clien
 // Tokens describes the tokens of one client identity.
 type Tokens struct {
 	Highest uint64 // with which a client has attached or arrived
-	Holding uint64 // of the attachment that stays, or 0
+	Holding uint64 // of the attachment that stays, or of the volume's keeper, or 0
 	Barred  bool   // a client without a token may not write
 	Shared  bool   `json:",omitempty"` // the volume is shared
+	// Succeeds is set if the client may arrive as a successor, as it has asked to. Highest is then that of all identities.
+	Succeeds bool `json:",omitempty"`
 }
 
 // Tokens returns what the volume's records say about the tokens of a client. It needs no master, because QEMU does not
@@ -86,6 +88,13 @@ func (v *Volume) Tokens(ctx context.Context, info ClientInfo) (*Tokens, error) {
 		Barred: clients.IsBarred(identity) || clients.InheritsBar(identity, info.Inherited)}
 	if e := clients.Rival(identity, true); clients.Stays(e) {
 		t.Holding = e.OwnToken()
+	}
+	if keeper, found := clients.Keeper(); found && keeper.Identity == identity {
+		t.Holding = keeper.Token
+	}
+	if info.Successor && !shared {
+		t.Succeeds = true
+		t.Highest = max(t.Highest, clients.HighestTokenOfAll())
 	}
 	return t, nil
 }

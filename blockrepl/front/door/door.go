@@ -47,8 +47,14 @@ type Request struct {
 	Process bool `json:",omitempty"`
 	// Watched is set if the door's server has bound the client's process to this volume, whoever has chosen the token.
 	Watched bool `json:",omitempty"`
+	// OnlyRead is set for a process's later connection if the process has not written; see volume.ClientInfo.
+	OnlyRead bool `json:",omitempty"`
+	// Successor goes with AskInfo and AskArrive for the announced target of a migration (rule D13).
+	Successor bool `json:",omitempty"`
 	// Departure goes with AskRelease.
 	Departure *volume.Departure `json:",omitempty"`
+	// View goes with AskArrive; see volume.Trail.View.
+	View record.Seq `json:",omitempty"`
 	// Handshake is the moment at which the client opened its connection. It is zero for the first upstream.
 	Handshake writers.Handshake `json:",omitzero"`
 
@@ -149,6 +155,8 @@ const (
 	// AskArrive and AskDepart fill no field either; see volume.Volume.Arrive and Depart.
 	AskArrive Question = "arrive"
 	AskDepart Question = "depart"
+	// AskWhyReadOnly fills Answer.WhyReadOnly.
+	AskWhyReadOnly Question = "why-read-only"
 	// AskRelease and AskForget fill none; see volume.Volume.Release and Forget.
 	AskRelease Question = "release"
 	AskForget  Question = "forget"
@@ -161,6 +169,11 @@ type Answer struct {
 	Tokens    *volume.Tokens `json:",omitempty"`
 	Contexts  []string       // metadata contexts
 	Addresses []client.Addr  // where the member accepts NBD clients
+	// Namesake goes with Addresses; see client.Directory.
+	Namesake string `json:",omitempty"`
+	// WhyReadOnly says why the client is offered the volume read-only, and names the cure. It is "" if nothing keeps the
+	// client from writing any more.
+	WhyReadOnly string `json:",omitempty"`
 }
 
 // Peers opens tunnels to other servers; server.Server implements it.

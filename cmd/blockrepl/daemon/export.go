@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -46,6 +47,7 @@ type exports struct {
 	outside   *limited.Cluster // set only on a limited door (a proxy for some volumes), where reach holds the same value
 	door      *door.Door
 	tenants   *tenants // nil for a server without unix sockets of its own; see Embed
+	expected  expectations
 	queues    queueSets
 	conns     fair.Pool // the open exports
 	connsMax  int
@@ -134,8 +136,9 @@ func (e *exports) Describe(ctx context.Context, c *nbd.Client, name string) (nbd
 	if err != nil || !t.Export.Servers {
 		return t.offer(a.Info), err
 	}
-	addrs := slices.DeleteFunc(e.door.Addresses(ctx, &t.Request, t.layout), func(a client.Addr) bool { return a.Local() && !onThisHost(c.Addr) })
-	text, err := json.Marshal(client.Directory{ID: t.ID.String(), Servers: addrs})
+	addrs, namesake := e.door.Addresses(ctx, &t.Request, t.layout)
+	addrs = slices.DeleteFunc(addrs, func(a client.Addr) bool { return a.Local() && !onThisHost(c.Addr) })
+	text, err := json.Marshal(client.Directory{ID: t.ID.String(), Servers: addrs, Namesake: namesake})
 	a.Info.Description = string(text)
 	return a.Info, err
 }
@@ -165,16 +168,11 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err := e.checkFixed(ctx, c, t); err != nil {
 		return nil, info, err
 	}
-	var d volumeDisk
-	if t.failsOver() && !t.needsDoorToFence() {
-		d, info, err = e.openDirect(ctx, &t.Request, c)
-	} else {
-		d, info, err = e.openDoor(ctx, t, c)
-	}
+	d, info, err := e.connectOrRead(ctx, t, c)
 	if err != nil {
 		return nil, info, err
 	}
-	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly, sizeBytes: info.Size, team: door.TeamOf(d)}); err != nil {
+	if err := e.register(ctx, c, &session{Request: &t.Request, writes: !info.ReadOnly && !t.Export.ReadOnly, sizeBytes: info.Size, team: door.TeamOf(d)}); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
 	if t.tenant != nil {
@@ -185,7 +183,36 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if want := &t.Export; want.Queues > 1 {
 		d = e.queues.join(queueKey{want.Volume, t.Identity, want.Token}, want.Queues, d)
 	}
+	if t.Stays && t.tenant == nil && !info.ReadOnly { // without a process, a second connection looks like another QEMU
+		info.MultiConn = false
+	}
 	return d, t.offer(info), nil
+}
+
+// mustWrite reports whether the client is refused, and not offered the volume read-only. The target of a migration
+// accepts a read-only disk in silence, and fails only when its source has ended. Unlike QEMU, nbdinfo asks for the
+// export's name.
+func (t *target) mustWrite(c *nbd.Client) bool {
+	return t.Resends && t.Stays && !t.Export.ReadOnly && !c.AsksName()
+}
+
+// refuseReadOnly returns the refusal of a client that must write, and may not.
+func (e *exports) refuseReadOnly(ctx context.Context, t *target) error {
+	a, _ := e.query(ctx, t, door.AskWhyReadOnly) // the client is refused even if no member gives the reason
+	why := cmp.Or(a.WhyReadOnly, fmt.Sprintf("it is in use; see `%v`", finding.Run("volume show", t.Export.Volume)))
+	return fmt.Errorf("%w: this client may not write to volume %s: %s. To only read, add the export option readonly", nbd.ErrNotPermitted, t.Export.Volume, why)
+}
+
+// connect opens the volume, through the door unless the client needs none.
+func (e *exports) connect(ctx context.Context, v visit, c *nbd.Client) (volumeDisk, nbd.Info, error) {
+	if v.failsOver() && !v.needsDoorToFence() {
+		return e.openDirect(ctx, &v.Request, c)
+	}
+	d, info, err := e.openDoor(ctx, v, c)
+	if errors.Is(err, door.ErrReadOnly) {
+		err = e.refuseReadOnly(ctx, v.target)
+	}
+	return d, info, err
 }
 
 // offer returns what the client is told of the export. A writer with the option "reconnects" is asked to use only one
@@ -227,7 +254,7 @@ func (e *exports) openDoor(ctx context.Context, t visit, c *nbd.Client) (*door.D
 		t.layout.ID = first.volume.UUID()
 	}
 	return e.door.Open(ctx, t.Request, c, door.Options{Layout: t.layout, Here: t.here, Patient: onThisHost(c.Addr) && !t.failsOver(), Greeted: c.Since,
-		Origin: e.originOf(c, t.Request, t.tenant)})
+		Origin: e.originOf(c, t.Request, t.tenant), MustWrite: t.mustWrite(c) && !t.OnlyRead})
 }
 
 // failsOver reports whether the client goes to another server by itself if this server's copy fails, as its token shows.

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,6 +58,13 @@ func (m *backend) findWith(r *door.Request, writes, ok bool) (*volume.Volume, vo
 		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil, Reconnects: r.Reconnects(),
 		Resends: r.Resends || want.Reconnects, Stays: r.Stays, Continues: !r.Handshake.IsZero(),
 		Begin: want.Begin, Since: record.Seq(want.Since), Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
+	// A server of the previous release would end a successor's arrival at the holder's next attach.
+	info.Successor = r.Successor && m.server.Directory().Upgraded()
+	info.OnlyRead = r.OnlyRead
+	info.Host = r.Addr
+	if onThisHost(r.Addr) {
+		info.Host = cmp.Or(r.Via, m.server.ID()).String()
+	}
 	if !r.Via.IsZero() {
 		info.Addr += " via " + r.Via.String()
 	}
@@ -131,6 +139,7 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 	case err != nil:
 	case q == door.AskAddresses:
 		a.Addresses = publicAddresses(m.config())
+		a.Namesake = v.Namesake(&info)
 	case q == door.AskContexts:
 		a.Contexts = dirtyBitmaps(ctx, v)
 	case q == door.AskHurry:
@@ -138,13 +147,15 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 	case (q == door.AskArrive || q == door.AskDepart || q == door.AskRelease) && info.ReadOnly:
 		err = fmt.Errorf("%w: %w", nbd.ErrNotPermitted, errRevoked)
 	case q == door.AskArrive:
-		err = v.Arrive(ctx, info, r.Handshake)
+		err = v.Arrive(ctx, info, r.Handshake, r.View)
 	case q == door.AskDepart:
 		err = v.Depart(ctx, info, r.Handshake)
 	case q == door.AskRelease && r.Departure != nil:
 		err = v.Release(ctx, info, *r.Departure)
 	case q == door.AskForget:
 		v.Forget(info)
+	case q == door.AskWhyReadOnly:
+		a.WhyReadOnly, err = m.whyReadOnly(ctx, v, info)
 	case q != door.AskInfo:
 		err = fmt.Errorf("unknown question %q", q)
 	case r.Export.At != "":
@@ -159,6 +170,14 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 		err = clientError(err)
 	}
 	return a, err
+}
+
+// whyReadOnly answers door.AskWhyReadOnly.
+func (m *backend) whyReadOnly(ctx context.Context, v *volume.Volume, info volume.ClientInfo) (string, error) {
+	if info.ReadOnly && m.server.Shares().Has(v.UUID()) {
+		return fmt.Sprintf("it has a share, so only its gateway may write; first type `%v`", finding.Run("share stop", v.Name())), nil
+	}
+	return v.WhyReadOnly(ctx, info)
 }
 
 // Connect implements door.Backend.

@@ -63,11 +63,25 @@ func (t *ClientMap) Stayers() (list []Bar) {
 // token, the earlier connections with that token.
 func (t *ClientMap) ArrivalsUpTo(last Arrival) []Arrival {
 	return slices.DeleteFunc(slices.Clone(t.Arrivals), func(a Arrival) bool {
-		earlier := a.Identity == last.Identity && a.Token == last.Token && a.Token != 0 && !a.Handshake.After(last.Handshake)
-		return a != last && !earlier
+		earlier := a.isOf(last.Identity, last.Token) && !a.Handshake.After(last.Handshake)
+		return !a.isSameConnection(last) && !earlier
 	})
 }
 
 // TokenAbove returns the lowest token above highest that ends in the bits of tag. Two clients that begin at the same
 // moment thus get different tokens, by which Tenure tells them apart.
 func TokenAbove(highest, tag uint64) uint64 { return (highest | tagMask) + 1 + tag&tagMask }
+
+// Claimants returns the names of the clients that are attached or have arrived, in ascending order.
+func (t *ClientMap) Claimants() (names []string) {
+	for _, e := range t.Entries {
+		if e.Attached {
+			names = append(names, e.Identity)
+		}
+	}
+	for _, a := range t.Arrivals {
+		names = append(names, a.Identity)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
