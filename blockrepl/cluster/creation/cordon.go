@@ -19,7 +19,7 @@ func (c *Creator) CheckNamed(ctx context.Context, servers []record.ServerID) err
 		return nil
 	}
 	for _, id := range servers {
-		if p := c.Healer.Profile(id); p.Cordoned || p.Maintenance > 0 {
+		if c.Healer.Profile(id).Cordoned {
 			return fault.Because(client.CauseState, fmt.Errorf("%w: server %s is cordoned, so only an admin may put a volume on it; name other servers, or none", replica.ErrRefused, id))
 		}
 	}

@@ -62,6 +62,12 @@ func (p Profile) unfit() string {
 	return ""
 }
 
+// acceptsVolumesLater reports whether the server accepts volumes, or will when its maintenance ends.
+func (p Profile) acceptsVolumesLater() bool {
+	p.Maintenance = 0
+	return p.unfit() == ""
+}
+
 // stored is the Healer's durable state, the content of the file fleet in the data directory.
 type stored struct {
 	Draining bool                        `json:"draining,omitempty"`
@@ -327,8 +333,9 @@ func (h *Healer) pollLoadsFor(ctx context.Context, volume record.VolumeID) []pla
 			s.Tags = r.Profile.Tags
 			s.Load = r.Load
 			s.Unfit = cmp.Or(r.Profile.unfit(), r.Unfit)
+			s.Away = s.Unfit == placement.InMaintenance
 		} else {
-			s.Away = h.profileLocked(id).unfit() == "" && h.peers[id] != nil && !h.peers[id].Plain
+			s.Away = h.profileLocked(id).acceptsVolumesLater() && h.peers[id] != nil && !h.peers[id].Plain
 			s.Unfit = cmp.Or(s.Unfit, "no answer on its link")
 		}
 		if !r.Profile.Door {

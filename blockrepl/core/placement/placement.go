@@ -66,7 +66,7 @@ type Server struct {
 	// Unfit is why the server accepts no new member, such as "draining", or "". If the server is a member already, its
 	// zone and rack still count.
 	Unfit  string
-	Away   bool // it is unfit only because it does not answer, so Initial takes it last
+	Away   bool // it is unfit only because it does not answer or is in maintenance, so Initial takes it last
 	NoCopy bool // it can only be a witness
 	Avoid  bool // it has failed a move lately, so Replace takes it last
 }

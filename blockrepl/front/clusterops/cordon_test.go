@@ -267,3 +267,30 @@ func TestOneOfTwoServersCordonsOnlyByForce(t *testing.T) {
 		}
 	})
 }
+
+func TestMaintenanceRefusesNoVolumeThatAnOutageAllows(t *testing.T) {
+	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		ctx, a := t.Context(), c.Operator(0)
+		c.Must(a.Cordon(ctx, client.CordonRequest{Servers: []string{"c"}, MaintenanceSeconds: 3600, AcceptOutage: true})) // vol0 waits for every copy
+		if r, err := a.Create(ctx, "while-up", client.CreateRequest{SizeBytes: 1 << 20}); err != nil || len(r.Servers) != 3 || r.Servers[0] == "c" {
+			t.Fatalf("while c runs: got %+v, %v, want three copies, and another master than c", r, err)
+		}
+		if r, err := a.Create(ctx, "single", client.CreateRequest{SizeBytes: 1 << 20, Copies: 1}); err != nil || r.Servers[0] == "c" {
+			t.Errorf("one copy: got %+v, %v, want it on a or b", r, err)
+		}
+		c.Stop(2, true)
+		time.Sleep(time.Minute)
+		c.Must(a.Create(ctx, "while-down", client.CreateRequest{SizeBytes: 1 << 20}))
+		c.Must(a.Snapshot(ctx, "while-up", client.SnapshotRequest{Name: "s"}))
+		c.Must(a.Clone(ctx, "while-up", client.CloneRequest{At: "s", To: "clone"}, nil))
+		c.Start(2)
+		time.Sleep(time.Minute)
+		for _, name := range []string{"while-up", "while-down", "clone"} {
+			if members, v := membersOf(c, 0, name), new(pollAt(c, 0)).ClusterVolume(name); members != "abc" || v.State != client.StateHealthy {
+				t.Errorf("%s is %s on %s, want it healthy on all servers", name, v.State, members)
+			}
+		}
+	})
+}

@@ -223,22 +223,19 @@ func placesAnew(q *client.CloneRequest) bool {
 // than others.
 func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Roster, q *client.CloneRequest) (volume.Options, error) {
 	draining := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Draining }
-	closed := func(id record.ServerID) bool {
-		p := s.server.Healer().Profile(id)
-		return p.Cordoned || p.Maintenance > 0
-	}
+	cordoned := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Cordoned }
 	var err error
 	if len(o.Servers) == 0 {
 		o.Near = !placesAnew(q)
 		if o.Near {
 			o.TakeMembers(source)
-			o.Async = slices.DeleteFunc(slices.DeleteFunc(o.Async, draining), closed)
+			o.Async = slices.DeleteFunc(slices.DeleteFunc(o.Async, draining), cordoned)
 		}
 		var plan volume.Options
 		if plan, err = s.server.PlanVolume(ctx, o, q.IgnoreSpace); err == nil {
 			o.Servers = plan.Servers
 			o.Witnesses = plan.Witnesses
-		} else if !o.Near || slices.ContainsFunc(slices.Concat(o.Servers, o.Witnesses), closed) {
+		} else if !o.Near || slices.ContainsFunc(slices.Concat(o.Servers, o.Witnesses), cordoned) {
 			return o, err
 		}
 		o.Near = false // after an error the source's own servers may still do, as if the operator had named them

@@ -104,6 +104,7 @@ func candidate(s *client.ServerStatus) placement.Server {
 		p.Unfit = placement.Cordoned
 	case s.InMaintenance():
 		p.Unfit = placement.InMaintenance
+		p.Away = true
 	case !s.Answers:
 		p.Unfit = "no answer"
 		p.Away = !s.Linked

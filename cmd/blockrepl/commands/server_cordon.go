@@ -38,6 +38,7 @@ The shares that its gateway serves move to other gateways, and the command waits
 With --maintenance the cordon ends by itself after TIME. Until then SERVER hands over the volumes
 that it leads, and is not replaced however long it is away. The command waits for the handovers.
 A master stays if no other copy may take over. Repeat the command to change the end.
+A new volume gets SERVER only if too few other servers fit, as during an outage.
 
 A maintenance is refused if a volume would stop without SERVER: because it has no other copy in
 sync, has on_degraded=suspend, would lose its majority, or has a share that no other gateway can
