@@ -66,6 +66,7 @@ func newExports(server *server.Server, a *admission, active func() *config.Confi
 	cfg := active()
 	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, reach: server, started: time.Now()}
 	a.projects = func() *directory.Metadata { return server.Directory().Metadata() } // the server has no directory until it starts
+	a.idOf = e.idOf
 	e.connsMax = cfg.Limits.Capacity().Connections
 	e.backups = browse.New(server, log)
 	e.queues.now = clock.New().Now

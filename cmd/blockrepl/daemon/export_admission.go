@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
@@ -30,6 +31,8 @@ type admission struct {
 	// projects returns the directory, which says whose a volume is. It is nil on a limited door (a proxy for some
 	// volumes), which has no directory and leaves that check to the volume's members.
 	projects func() *directory.Metadata
+	// idOf asks the cluster for the id of the volume with a name. It returns zero if it gets no answer.
+	idOf func(name string) record.VolumeID
 	// Invariant: rules allow every session, except until sweep has seen a change of the directory. Bounded by
 	// limits.connections and the number of tunnels.
 	sessions map[*session]bool
@@ -47,7 +50,7 @@ type session struct {
 }
 
 func newAdmission(rules permissions) *admission {
-	return &admission{rules: rules, sessions: map[*session]bool{}}
+	return &admission{rules: rules, sessions: map[*session]bool{}, idOf: func(string) (unknown record.VolumeID) { return unknown }}
 }
 
 // mayOpen reports whether the current permissions and the projects let the client of r open the volume, and write to it.

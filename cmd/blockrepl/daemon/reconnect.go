@@ -1,14 +1,18 @@
 package daemon
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: resize, once the volume has grown. Does: closes the connections of clients that reconnect by
@@ -32,15 +36,33 @@ func (a *admission) serveReconnect(w http.ResponseWriter, req *http.Request) {
 }
 
 func (a *admission) reconnect(q client.ReconnectRequest) (r client.ReconnectReport) {
+	id := sync.OnceValue(func() record.VolumeID { return a.idOf(q.Volume) })
 	for _, s := range a.list() {
 		if q.SizeBytes != 0 && s.sizeBytes >= q.SizeBytes {
 			continue
 		}
 		reconnects := s.Export.Reconnects || q.QEMU && s.Stays
-		if s.Via.IsZero() && reconnects && s.Export.Volume == q.Volume && s.Export.At == "" && !s.Export.Backup {
+		if s.Via.IsZero() && reconnects && s.Export.At == "" && !s.Export.Backup && s.isOf(q.Volume, id()) {
 			s.client.Abort(errResized)
 			r.Connections++
 		}
 	}
 	return r
+}
+
+// isOf reports whether the session has a volume open. The id decides if it is known, because a client keeps the name
+// under which it has opened a volume that was renamed since.
+func (s *session) isOf(name string, id record.VolumeID) bool {
+	if id.IsZero() || s.ID.IsZero() {
+		return s.Export.Volume == name
+	}
+	return s.ID == id
+}
+
+// idOf is admission.idOf.
+func (e *exports) idOf(name string) record.VolumeID {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(e.config().PeerTimeout))
+	defer cancel()
+	layout, _ := e.locate(ctx, name, record.VolumeID{}) // the id is zero if the volume was not found
+	return layout.ID
 }

@@ -127,6 +127,13 @@ func TestVMLearnsANewSizeWithItsNextRequest(t *testing.T) {
 	if log, err := os.ReadFile(c.doors[0].log); !strings.Contains(string(log), "size=50331648") {
 		t.Errorf("QEMU with the plain name has not been told the new size: %v\n%s", err, log)
 	}
+
+	wantExit(t, c.doors[0].command("volume", "rename", "plain", "web"), 0)
+	wantExit(t, c.doors[0].command("volume", "resize", "web", "64MiB", "--reconnect"), 0, "read from the disk")
+	vm.writes(3)
+	if log, err := os.ReadFile(c.doors[0].log); !strings.Contains(string(log), "size=67108864") {
+		t.Errorf("QEMU with the volume's former name has not been told the new size: %v\n%s", err, log)
+	}
 }
 
 func TestDefaultNameJoinsNoTwoClients(t *testing.T) {
