@@ -35,7 +35,7 @@ func TestTidyDocumentsNameCommandsAndOptionsThatExist(t *testing.T) {
 					continue
 				}
 				for _, option := range l.words {
-					if option == "#" || option == "&&" {
+					if option == "#" || option == "&&" || option == "|" {
 						break
 					}
 					name, isOption := strings.CutPrefix(strings.Trim(option, "`)."), "--")

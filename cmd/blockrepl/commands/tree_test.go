@@ -16,7 +16,7 @@ import (
 // readOnly lists the commands that change nothing, apart from a file that they are asked to write.
 var readOnly = []string{
 	"check", "status", "events", "audit", "jobs", "report", "version", "completion",
-	"volume list", "volume show", "volume member list", "snapshot list", "snapshot diff",
+	"volume list", "volume show", "volume xml", "volume member list", "snapshot list", "snapshot diff",
 	"backup archive show", "backup status", "backup list", "backup verify", "backup wait", "server list", "disk list", "cert list",
 	"project list", "project show", "share list", "share show",
 	"journal list", "journal show", "journal verify", "journal dump",
@@ -74,7 +74,9 @@ var sharedFlags = map[string]string{
 	"output":         "write this file",
 	"project":        "the command is limited to this project",
 	"project-id":     "the project takes this id, which it has elsewhere or had earlier",
+	"readonly":       "the client only reads",
 	"size":           "the size of the new volume",
+	"socket":         "the path of a unix socket",
 	"undo":           "take back what the command has done",
 	"valid":          "how long the credential lasts",
 	"volume":         "the name of the volume that the command is about",
