@@ -10,7 +10,7 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 S3SERVER    := github.com/versity/versitygw/cmd/versitygw@v1.12.0
 # Debian's packages for `make test`, for `make test-all`, and for all other tests.
-CLIENTS     := nbdkit qemu-utils libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs gnutls-bin mount systemd
+CLIENTS     := nbdkit qemu-utils libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs gnutls-bin mount systemd apparmor
 TOOLS       := $(CLIENTS) perl kmod iproute2 iptables xz-utils
 PACKAGES    := $(TOOLS) qemu-system-x86 chromium
 FUZZTIME    ?= 20s

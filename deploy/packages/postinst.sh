@@ -11,8 +11,9 @@ esac
 
 if command -v systemd-sysusers >/dev/null; then
 	systemd-sysusers blockrepl.conf
-elif ! grep -q '^blockrepl:' /etc/passwd; then
-	useradd --system --user-group --home-dir /var/lib/blockrepl --shell /usr/sbin/nologin blockrepl
+else
+	grep -q '^blockrepl:' /etc/passwd || useradd --system --user-group --home-dir /var/lib/blockrepl --shell /usr/sbin/nologin blockrepl
+	grep -q '^blockrepl-clients:' /etc/group || groupadd --system blockrepl-clients
 fi
 
 if [ -e /usr/local/bin/blockrepl ]; then

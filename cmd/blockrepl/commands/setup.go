@@ -217,7 +217,7 @@ func printClientNote(w io.Writer, p *setup.Plan, h setup.Host) {
 	fmt.Fprintln(w, "note: clients connect to the server on their own host, at 127.0.0.1:10809, which exports the volumes")
 	group := "the server's group; [nbd_socket] in the configuration names another"
 	if p.Systemd {
-		group = "the group disk"
+		group = "the group " + config.UnitGroup
 	}
 	fmt.Fprintln(w, "note: it admits root and "+group)
 	if !h.Door {

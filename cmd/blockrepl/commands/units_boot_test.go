@@ -36,6 +36,8 @@ func TestSystemdCanOrderEveryBootOfTheManual(t *testing.T) {
 	files := map[string]string{
 		"open-iscsi.service":     "[Unit]\nDefaultDependencies=no\nAfter=network-online.target\nBefore=remote-fs-pre.target\nWants=remote-fs-pre.target" + service,
 		"libvirt-guests.service": "[Unit]\nAfter=remote-fs.target" + service,
+		"libvirtd.service":       "[Unit]\nAfter=network.target remote-fs.target" + service,
+		"virtqemud.service":      "[Unit]\nAfter=network.target remote-fs.target" + service,
 		"docker.service":         "[Unit]\nAfter=network-online.target\nRequiresMountsFor=/data /mnt/files" + service,
 	}
 	var units []string
@@ -63,6 +65,13 @@ func TestSystemdCanOrderEveryBootOfTheManual(t *testing.T) {
 		for _, unit := range append(units, "blockrepl.service", "mnt-images.mount", "mnt-files.mount", "data.mount") {
 			if !strings.Contains(plan, "Action: "+unit+" -> start") {
 				t.Errorf("a server on %s: the boot does not start %s", name, unit)
+			}
+		}
+		_, server, _ := strings.Cut(plan, "-> Unit blockrepl.service:")
+		server, _, _ = strings.Cut(server, "-> Unit ")
+		for _, unit := range []string{"libvirtd.service", "virtqemud.service"} { // they carry out the autostart of VMs
+			if !strings.Contains(server, "Before: "+unit) {
+				t.Errorf("a server on %s: %s does not wait for it", name, unit)
 			}
 		}
 	}

@@ -6,9 +6,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
 // The threshold is ten times what systemd-analyze calls the exposure of a unit.
@@ -57,5 +59,36 @@ func TestUnitsAreRestartedAfterACrashButNotAfterWrongUsage(t *testing.T) {
 		if preventsRestart(term.ExitUsage) && !aborts {
 			t.Errorf("%s: a crash must end with SIGABRT, and leave no core file", unit)
 		}
+	}
+}
+
+// The socket once had the group disk, so that a QEMU which could open volumes could open every disk of its host.
+func TestUnitsGiveTheSocketAGroupOfItsOwn(t *testing.T) {
+	for file, lines := range map[string][]string{
+		"blockrepl.service": {"Group=" + config.UnitGroup, "SupplementaryGroups=disk", "UMask=0077"},
+		"blockrepl.socket":  {"SocketGroup=" + config.UnitGroup},
+		"sysusers.conf":     {"g " + config.UnitGroup + " -"},
+	} {
+		for _, line := range lines {
+			if !strings.Contains(readDoc(t, "deploy/systemd/"+file), "\n"+line+"\n") {
+				t.Errorf("%s lacks the line %s", file, line)
+			}
+		}
+	}
+}
+
+// libvirt includes the rules in the body of each VM's profile.
+func TestAppArmorAcceptsTheRulesForLibvirt(t *testing.T) {
+	if _, err := exec.LookPath("apparmor_parser"); err != nil {
+		if os.Getenv("CI") != "" {
+			t.Fatal("needs apparmor_parser, of the package apparmor")
+		}
+		t.Skip("needs apparmor_parser")
+	}
+	parser := exec.CommandContext(t.Context(), "apparmor_parser", "--skip-kernel-load", "--skip-cache", "--debug")
+	parser.Stdin = strings.NewReader("profile vm {\n" + readDoc(t, "deploy/examples/libvirt-apparmor") + "}\n")
+	out, err := parser.CombinedOutput()
+	if err != nil || !regexp.MustCompile(`Mode:\s+rwa.*run/blockrepl/nbd.sock`).Match(out) {
+		t.Errorf("got %v, want a rule that lets a VM read and write the socket:\n%s", err, out)
 	}
 }

@@ -21,6 +21,9 @@ import (
 // UnitUser is the user that the systemd unit runs the server as.
 const UnitUser = "blockrepl"
 
+// UnitGroup is the group that the systemd unit runs the server as, and so by default the group of the NBD socket.
+const UnitGroup = "blockrepl-clients"
+
 // ServerUser returns the ids with which the server runs: those of its data directory, or before the first start those of
 // the systemd unit. ok is false unless this process is root and the server is not.
 func (c *Config) ServerUser() (uid, gid int, ok bool) {
@@ -31,7 +34,7 @@ func (c *Config) ServerUser() (uid, gid int, ok bool) {
 	if _, err := os.Stat("/run/systemd/system"); err != nil || c.Path != DefaultFile || CheckDataFree(c.Data) != nil {
 		return 0, 0, false
 	}
-	uid, gid, err := (&Socket{Owner: UnitUser + ":disk"}).OwnerIDs()
+	uid, gid, err := (&Socket{Owner: UnitUser + ":" + UnitGroup}).OwnerIDs()
 	return uid, gid, err == nil && os.Getuid() == 0
 }
 
@@ -69,6 +72,11 @@ func describeUser(uid int) (name string, groups []int) {
 	for _, id := range ids {
 		if gid, err := strconv.Atoi(id); err == nil {
 			groups = append(groups, gid)
+		}
+	}
+	if u.Username == UnitUser { // the unit adds this group
+		if _, disk, err := (&Socket{Owner: ":disk"}).OwnerIDs(); err == nil {
+			groups = append(groups, disk)
 		}
 	}
 	return u.Username, groups

@@ -158,7 +158,7 @@ func localRefusal(service string, err error) *client.CommandError {
 	case service != "nbd":
 		e.Next = "run as root, or use --host with a certificate"
 	case denied.Rule.GID == 0 || denied.Rule.Group() == "": // joining the group root would grant far more than volumes
-		e.Next = `set owner = ":disk" and mode = "0660" in the server's [nbd_socket], restart it, and join the group disk`
+		e.Next = fmt.Sprintf(`set owner = ":%s" and mode = "0660" in the server's [nbd_socket], restart it, and join that group`, config.UnitGroup)
 	default:
 		e.Next = fmt.Sprintf("join the group: usermod -aG %s %s", denied.Rule.Group(), denied.User)
 	}

@@ -35,7 +35,7 @@ var bareTools = map[string]string{
 	pid=$(cat /run/server) && kill "$pid" && rm /run/server || exit
 	while grep -qs '^State:.[^Z]' "/proc/$pid/status"; do sleep 0.05; done; exit ;;
 "reload blockrepl")
-	setpriv --reuid=blockrepl --regid=disk --clear-groups blockrepl check --reload --ignore-ended --config /etc/blockrepl/blockrepl.toml &&
+	setpriv --reuid=blockrepl --regid=blockrepl-clients --groups=disk blockrepl check --reload --ignore-ended --config /etc/blockrepl/blockrepl.toml &&
 		kill -HUP "$(cat /run/server)"; exit ;;
 "enable "*) touch "/run/enabled-$2"; exit ;;
 "is-enabled "*) test -e "/run/enabled-$2"; exit ;;
@@ -44,10 +44,10 @@ var bareTools = map[string]string{
 "start blockrepl-attach@"* | "restart blockrepl-attach@"* | "start blockrepl-shares") touch "/run/started-$2"; exit ;;
 *) echo "systemctl $*: not known here" >&2; exit 1 ;;
 esac
-install -d -o blockrepl -g disk /var/lib/blockrepl /run/blockrepl
-setsid setpriv --reuid=blockrepl --regid=disk --clear-groups blockrepl serve --config /etc/blockrepl/blockrepl.toml >/run/log 2>&1 &
+install -d -o blockrepl -g blockrepl-clients /var/lib/blockrepl /run/blockrepl
+setsid setpriv --reuid=blockrepl --regid=blockrepl-clients --groups=disk blockrepl serve --config /etc/blockrepl/blockrepl.toml >/run/log 2>&1 &
 echo $! >/run/server`,
-	"systemd-sysusers": `echo "blockrepl:x:961:961::/var/lib/blockrepl:/usr/sbin/nologin" >>/etc/passwd; echo "blockrepl:x:961:" >>/etc/group`,
+	"systemd-sysusers": `echo "blockrepl:x:961:961::/var/lib/blockrepl:/usr/sbin/nologin" >>/etc/passwd; printf 'blockrepl:x:961:\nblockrepl-clients:x:962:\n' >>/etc/group`,
 	"apt":              `[ "$1" = install ]`, // the program is on the path
 }
 

@@ -37,7 +37,7 @@ func (r Rule) admits(uid int, member func() bool) bool {
 	return others
 }
 
-// Users describes the users that r admits, such as "root, the user blockrepl and the group disk".
+// Users describes the users that r admits, such as "root, the user blockrepl and the group blockrepl-clients".
 func (r Rule) Users() string {
 	owner := r.UID != 0 && r.Mode&ownerWrites != 0
 	group := r.Group()
