@@ -154,6 +154,8 @@ type SetRequest struct {
 	Follow string `json:"follow,omitempty"`
 	// Backup, if it points to false, leaves the volume out of the archive.
 	Backup *bool `json:"backup,omitempty"`
+	// Group names the volumes that are snapshotted together. A pointer to "" takes the volume out of its group.
+	Group *string `json:"group,omitempty"`
 	// AcceptLoss allows a shorter history or schedule that deletes something.
 	AcceptLoss bool `json:"-"`
 	// DryRun runs the checks, and reports the options as they would be.
@@ -175,6 +177,8 @@ type Settings struct {
 	Follow string `json:"follow,omitempty"`
 	// NoBackup is set if the volume is left out of the archive.
 	NoBackup bool `json:"no_backup,omitempty"`
+	// Group names the volumes that are snapshotted together, or is "".
+	Group string `json:"group,omitempty"`
 }
 
 // SetReport holds a volume's options after a SetRequest. If reading them back timed out, the options that the request

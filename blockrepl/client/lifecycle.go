@@ -50,6 +50,8 @@ type CreateRequest struct {
 	ScrubEverySeconds *int64 `json:"scrub_every_seconds,omitempty"`
 	Backup            *bool  `json:"backup,omitempty"`
 	Label             string `json:"label,omitempty"`
+	// Group names the volumes that are snapshotted together.
+	Group string `json:"group,omitempty"`
 	// CloneOf is the source's uuid if this is the partial volume of a clone. Its name must then end in PartialSuffix,
 	// and blocks that it can share with the source need no free space.
 	CloneOf string `json:"clone_of,omitempty"`
@@ -203,6 +205,7 @@ type VolumeLine struct {
 	InSync    []string    `json:"in_sync"`         // the servers whose copies have every completed write
 	Members   []string    `json:"members"`         // the ids of the volume's servers
 	Label     string      `json:"label,omitempty"` // a text that says what the volume is for
+	Group     string      `json:"group,omitempty"` // names the volumes that are snapshotted together
 	// UsedBytes is the disk space of the largest copy in sync, without its snapshots and its journal. It is absent if no
 	// such copy answers, or if the volume has the option "image".
 	UsedBytes *int64 `json:"used_bytes,omitempty"`

@@ -14,6 +14,7 @@ import (
 // The parameters of GET /v1/status?cluster and GET /v1/volumes that narrow the answer.
 const (
 	OnlyParameter       = "only"        // names and UUIDs, separated by commas
+	GroupParameter      = "group"       // selects the listed volumes by their group
 	AllServersParameter = "all_servers" // asks for every server, not only the volumes' members
 	NameParameter       = "name"        // selects the listed volumes by name or label
 	AfterParameter      = "after"       // where the page begins: VolumeList.Next of the previous page

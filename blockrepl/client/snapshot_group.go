@@ -1,6 +1,9 @@
 package client
 
-import "context"
+import (
+	"context"
+	"net/url"
+)
 
 // GroupMax is the largest number of volumes in a GroupSnapshotRequest.
 const GroupMax = 64
@@ -38,4 +41,16 @@ type GroupSnapshotReport struct {
 // has the snapshot with that Time. The servers remove an incomplete group by themselves.
 func (c *Client) GroupSnapshot(ctx context.Context, q GroupSnapshotRequest) (GroupSnapshotReport, error) {
 	return post[GroupSnapshotReport](ctx, c, "/v1/bookmarks", q)
+}
+
+// Group lists the volumes whose option "group" has that value, sorted by name. It fails unless a majority of the servers
+// answers, because the list could lack a volume otherwise.
+func (c *Client) Group(ctx context.Context, name string) ([]VolumeLine, error) {
+	list, err := get[VolumeList](ctx, c, "/v1/volumes?"+url.Values{GroupParameter: {name}}.Encode())
+	for _, v := range list.Volumes {
+		if v.Group != name { // the server has ignored the parameter, and has listed every volume
+			return nil, &CommandError{Text: "the server is too old to know groups of volumes", Code: CodeRefused, Next: "upgrade all servers"}
+		}
+	}
+	return list.Volumes, err
 }

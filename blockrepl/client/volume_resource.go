@@ -34,6 +34,7 @@ type VolumeResource struct {
 	Apart             *string   `json:"apart,omitempty"`               // the label in which the servers' places must differ; "" is off
 	Backup            *bool     `json:"backup,omitempty"`              // whether the servers back the volume up
 	Label             *string   `json:"label,omitempty"`               // what the volume is for
+	Group             *string   `json:"group,omitempty"`               // names the volumes that are snapshotted together; "" is off
 
 	// Chosen, CloneOf and DataBytes are only for a PUT, and never returned; see CreateRequest.
 	Chosen    bool   `json:"chosen,omitempty"`
@@ -60,7 +61,7 @@ func (v *VolumeResource) Options() SetReport {
 	}
 	return SetReport{Volume: v.Name, OnDegraded: orZero(v.OnDegraded), KeepBytes: orZero(v.KeepBytes), Label: orZero(v.Label), HistorySeconds: v.HistorySeconds,
 		Placement: &Placement{HealAfterSeconds: orZero(v.HealAfterSeconds), Tags: orZero(v.Tags), Apart: orZero(v.Apart)},
-		Settings: &Settings{ScrubEverySeconds: orZero(v.ScrubEverySeconds), Snapshots: orZero(v.Bookmarks), IOPS: orZero(v.IOPS),
+		Settings: &Settings{ScrubEverySeconds: orZero(v.ScrubEverySeconds), Snapshots: orZero(v.Bookmarks), IOPS: orZero(v.IOPS), Group: orZero(v.Group),
 			BandwidthBytes: orZero(v.BandwidthBytes), Follow: strings.TrimPrefix(orZero(v.Follow), "off"), NoBackup: v.Backup != nil && !*v.Backup}}
 }
 

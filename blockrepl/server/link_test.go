@@ -72,6 +72,9 @@ func TestGateOpensWhenTheLastServerIsUpgraded(t *testing.T) {
 	if b.Directory().View().Upgraded() {
 		t.Error("the gate is open although a is behind")
 	}
+	if err := b.Lifecycle().CheckGroup(t.Context(), record.VolumeID{}, "vm1"); err == nil {
+		t.Error("a volume may join a group although a is behind")
+	}
 	c.Start(0)
 	c.Await(1, "a has announced its upgrade", func(VolumeStatus) bool {
 		return b.Membership().Entry(a).Wire == wire.Version && b.Directory().View().Upgraded()

@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -115,6 +116,7 @@ func NewServer(o Options) (*Server, error) {
 	s.host.JudgeSection = func(o *volume.Options) (outside, await []record.ServerID) {
 		return s.outside(o), s.membership.JudgeSection(o.Name).Await
 	}
+	s.host.Group = func(name string) []directory.Volume { return s.directory.Metadata().Group(name) }
 	s.host.FetchLimit = func() int { return s.healer.MovesPerServer() }
 	return s, nil
 }

@@ -264,6 +264,26 @@ func TestExcessOfSnapshotsStopsOnlyItsOwnVolume(t *testing.T) {
 	})
 }
 
+// Only new snapshots let the old ones of a schedule go, so a schedule that the bound refused would never free space.
+func TestBoundDoesNotStopTheScheduleOfAGroup(t *testing.T) {
+	inSite(t, 3, func(s *site) {
+		for _, name := range []string{"ci-db", "ci-log"} {
+			s.create(s.bob, name)
+			s.Must(s.anyServer().Set(s.bob, name, client.SetRequest{Group: new("ci-vm")}))
+			s.Must(s.anyServer().Snapshot(s.bob, name, client.SnapshotRequest{Name: "one"}))
+			s.mustFill(name)
+		}
+		s.setBound("ci", 3*mib/2)
+		s.WantCause(client.CauseOverQuota)(s.anyServer().GroupSnapshot(s.bob, client.GroupSnapshotRequest{Volumes: []string{"ci-db", "ci-log"}, Name: "two"}))
+		s.Must(s.anyServer().Set(s.bob, "ci-db", client.SetRequest{Snapshots: new("hourly:1")}))
+		s.settle()
+		list, err := s.anyServer().Snapshots(s.bob, "ci-log")
+		if err != nil || !slices.ContainsFunc(list.Snapshots, func(b client.Snapshot) bool { return b.Schedule == "hourly:1" }) {
+			s.T.Errorf("got %+v, %v, want a scheduled snapshot", list.Snapshots, err)
+		}
+	})
+}
+
 func (s *site) wantSnapshot(name, snapshot string) {
 	s.T.Helper()
 	for _, srv := range s.Servers {

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -82,6 +83,8 @@ type Host struct {
 	// JudgeSection returns the servers that a [[volume]] section does not list, and the servers that must answer before
 	// the section creates its volume.
 	JudgeSection func(*Options) (outside, await []record.ServerID)
+	// Group returns the volumes of a group, as the cluster's directory lists them.
+	Group func(name string) []directory.Volume
 	// FetchLimit returns how many volumes may fetch snapshots at a time.
 	FetchLimit func() int
 	// NewTailer, if set, returns the Tailer of a volume that opens with an image.
@@ -91,6 +94,8 @@ type Host struct {
 	Logs atomic.Pointer[datadir.FoundLogs]
 	// Running ends when the server begins to stop. It is for background work that may open or add volumes.
 	Running context.Context
+
+	groupSnapshot atomic.Pointer[GroupSnapshotFunc] // nil until OnGroupSnapshot
 
 	set          atomic.Pointer[volumeSet]    // changed by Links.Exchange only
 	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback

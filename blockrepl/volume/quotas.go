@@ -26,6 +26,7 @@ type Quotas interface {
 type QuotaChange struct {
 	SizeBytes       int64  // the new size
 	Snapshot        string // the name of a new snapshot
+	Scheduled       bool   // a schedule takes Snapshot, so the project's bound does not refuse it
 	RemovesSnapshot bool
 	// Attempt identifies the attempt at a group snapshot that takes Snapshot, or is 0. See EndAttempt.
 	Attempt    int64

@@ -28,7 +28,7 @@ func (v *Volume) newPointInTime() *pointintime.Service {
 	return pointintime.New(pointInTimeAdapter{v}, pointintime.Options{
 		Self: o.ID, Relay: v.host.Relay, Store: v.SnapshotStore, Image: v.Image, Applier: v.Applier,
 		Jobs: v.jobs, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
-		TakeScheduled: func(ctx context.Context, name string) error { return o.Quotas.TakeScheduled(ctx, v, name) },
+		TakeScheduled: v.takeScheduled, Group: o.Group,
 	})
 }
 

@@ -114,7 +114,7 @@ func TestClassGivesEveryOptionToVolumesAndClones(t *testing.T) {
 	d := r.startController("c")
 	class := claimOf("db", "servers", "b, a", "witnesses", "c", "on_degraded", "Continue", "healAfter", "1d12h", "follow", "copy", "keep", "1g", "history", "7D",
 		"snapshots", "hourly:24, daily:7", "scrub_every", "1w", "iops", "2k", "bandwidth", "OFF", "backup", "off", "label", "mine")
-	const want = "on_degraded continue, keep 1GiB, history 7d, snapshots hourly:24,daily:7, scrub_every 7d, follow copy, iops 2000, bandwidth off, " +
+	const want = "on_degraded continue, keep 1GiB, history 7d, snapshots hourly:24,daily:7, group off, scrub_every 7d, follow copy, iops 2000, bandwidth off, " +
 		"heal_after 36h, tags off, apart off, backup no, label mine, shared no"
 	db := d.create(claim{name: "db", parameters: class})
 	d.create(claim{name: "copy", parameters: class, snapshot: d.snapshot(db, "monday")})

@@ -33,7 +33,7 @@ const healAfterDefault = time.Hour
 // NAME.partial. History is among them, because that of an
 // interrupted clone would otherwise begin only after the pod's first writes.
 func setLast(o *option.Option) bool {
-	return o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.ScrubEvery || o.Name == option.History
+	return o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.ScrubEvery || o.Name == option.History || o.Name == option.Group
 }
 
 // creation is one CreateVolume call. Each step first checks whether an earlier attempt has done it.

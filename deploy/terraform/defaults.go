@@ -23,7 +23,7 @@ func (all fields) emptyValues(names ...string) object {
 
 func volumeDefaults(all fields, config, seen object) object {
 	const day = 24 * 60 * 60
-	o := all.emptyValues("history_seconds", "snapshots", "iops", "bandwidth_bytes", "heal_after_seconds", "tags", "apart", "label")
+	o := all.emptyValues("history_seconds", "snapshots", "iops", "bandwidth_bytes", "heal_after_seconds", "tags", "apart", "label", "group")
 	o["keep_bytes"], o["scrub_every_seconds"], o["backup"] = whole(4<<30), whole(30*day), true
 	if voters := len(seen.list("servers")) + len(seen.list("witnesses")); voters >= 3 {
 		o["on_degraded"] = "majority"

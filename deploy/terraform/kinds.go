@@ -110,6 +110,7 @@ var volumeFields = fields{
 	"apart":               {text, optional},
 	"backup":              {boolean, optional},
 	"label":               {text, optional},
+	"group":               {text, optional},
 	"accept_loss":         {boolean, flag},
 	"ignore_space":        {boolean, flag},
 }

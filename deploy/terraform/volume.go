@@ -87,6 +87,7 @@ func shapeClone(ctx context.Context, c *client.Client, q request) (v client.Volu
 		return v, err
 	}
 	body := volumeDefaults(volumeFields, q.at, seen)
+	delete(body, "group") // a clone has none, and a server of 0.7.0 would refuse the field
 	maps.Copy(body, q.body)
 	maps.DeleteFunc(body, func(name string, _ any) bool { return volumeFields[name].role == unread })
 	want, err := bodyOf[client.VolumeResource](volumeNames, body)

@@ -16,12 +16,15 @@ import (
 // report.
 
 // archivedOptions returns the volume options that the backup has recorded. If the volume is restored under another
-// name, the label is left out and unmet says so, because the label tells people and programs which volume this is.
+// name, the label is left out and unmet says so, because the label tells people and programs which volume this is. So is the
+// group, or the volume would be snapshotted and rolled back with the disks of the original's machine.
 func archivedOptions(r *client.FromArchiveReport, given option.Values) (archived option.Values, unmet []string) {
 	archived = option.Values(r.Options).With(nil)
-	if label := archived.Only(func(o *option.Option) bool { return o.Name == option.Label }).Changed(); len(label) > 0 && r.Source != r.Volume && given[option.Label] == "" {
-		delete(archived, option.Label)
-		unmet = []string{"the label is left out, because the volume is restored under another name; to set it: " + label.Command(r.Volume)}
+	for _, name := range []string{option.Label, option.Group} {
+		if value := archived.Only(func(o *option.Option) bool { return o.Name == name }).Changed(); len(value) > 0 && r.Source != r.Volume && given[name] == "" {
+			delete(archived, name)
+			unmet = append(unmet, "the "+name+" is left out, because the volume is restored under another name; to set it: "+value.Command(r.Volume))
+		}
 	}
 	return archived, unmet
 }

@@ -236,6 +236,9 @@ func (x *session) followOptions(ctx context.Context) (notes []string, err error)
 	if r := x.v.State().Roster; x.source.Options[option.Copies] != strconv.Itoa(r.Count(roster.Copy)) {
 		delete(wanted, option.OnDegraded) // the source's value was chosen for a different number of copies
 	}
+	if adopted[option.Group] != "" { // a description omits the option if it is off
+		wanted = option.Values{option.Group: option.Off}.With(wanted)
+	}
 	changed := wanted.Only(func(o *option.Option) bool { return wanted[o.Name] != adopted[o.Name] })
 	if len(changed) == 0 {
 		return nil, nil

@@ -118,7 +118,8 @@ func (s *Service) create(ctx context.Context, policy *backupmeta.Follow, from so
 		if copies := values[option.Copies]; copies != "" && copies != from.Options[option.Copies] {
 			values = values.Only(option.Except(option.OnDegraded)) // the source's value was chosen for a different number of copies
 		}
-		err = o.Use(values.Only(option.Except(option.History))) // the option history is set later, once the standby has a consistent state
+		// The history is set later, once the standby has a consistent state. So is the group, whose refusal must not cost the standby.
+		err = o.Use(values.Only(option.Except(option.History, option.Group)))
 		o.Template.Settings = o.Template.Settings.With(roster.KeyStandby, first.Birth())
 		if err == nil {
 			err = plan(&o)

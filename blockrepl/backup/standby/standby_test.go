@@ -524,3 +524,23 @@ func TestActivationNamesWhatTheStandbyLacks(t *testing.T) {
 		b.awaitArchived("db")
 	})
 }
+
+func TestStandbyJoinsAndLeavesTheGroupOfItsSource(t *testing.T) {
+	inWorld(t, 1, 1, func(w *world) {
+		a, b, ctx := w.a, w.b, w.t.Context()
+		a.create("db", 8<<20)
+		a.must(a.operator().Set(ctx, "db", client.SetRequest{Group: new("vm1")}))
+		a.put("db", 1, 0)
+		a.awaitArchived("db")
+		b.follow(client.FollowRequest{})
+		awaitMembers := func(what string, want int) {
+			w.await(what, func() bool {
+				members, err := b.operator().Group(ctx, "vm1")
+				return err == nil && len(members) == want
+			})
+		}
+		awaitMembers("the standby joins the group", 1)
+		a.must(a.operator().Set(ctx, "db", client.SetRequest{Group: new("")}))
+		awaitMembers("the standby leaves the group", 0)
+	})
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/parse"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/schedule"
@@ -303,6 +304,21 @@ func (label) parse(text string) (any, string, error) {
 }
 
 func (label) format(value any) string { return cmp.Or(value.(string), Off) }
+
+// groupName is the kind of the option "group". "" is off.
+type groupName struct{}
+
+func (groupName) parse(text string) (any, string, error) {
+	if strings.EqualFold(text, Off) {
+		return "", "", nil
+	}
+	if !client.ValidName(text) {
+		return nil, "", errors.New("want a name of 1 to 64 letters, digits, dots, dashes and underscores, or off")
+	}
+	return text, "", nil
+}
+
+func (groupName) format(value any) string { return cmp.Or(value.(string), Off) }
 
 type path struct{}
 

@@ -81,7 +81,7 @@ func TestInvalidValuesAreRefusedByName(t *testing.T) {
 	for _, word := range strings.Fields(`iops= iops=9 iops=-5 iops=100000001 iops=20.000 iops=2,5k iops=20,00 bandwidth= bandwidth=512KiB bandwidth=100
 		bandwidth=2TiB bandwidth=1Mbit history= history=1 history=5m history=10m history=12M history=400d history=-1h history=day history=1d12 history=9999999999999y
 		heal_after=366d scrub_every=500ms snapshots= snapshots=daily snapshots=yearly:1 snapshots=daily:1,daily:2 snapshots=daily:501 copies=0 copies=8
-		tags= tags=a/b apart=zone,rack apart= servers= on_degraded=off follow=on follow=unlimited snapshots=unlimited keep=unlimited keep=0 keep=1MiB shared=perhaps image=disk.img label=` + "\x1b") {
+		group= group=a:b tags= tags=a/b apart=zone,rack apart= servers= on_degraded=off follow=on follow=unlimited snapshots=unlimited keep=unlimited keep=0 keep=1MiB shared=perhaps image=disk.img label=` + "\x1b") {
 		name, _, _ := strings.Cut(word, "=")
 		if in, err := read(word); err == nil || !strings.HasPrefix(err.Error(), name+" ") {
 			t.Errorf("%q: got %v, %v; want an error that begins with the name", word, in.Values, err)
@@ -107,7 +107,7 @@ func TestListsThatAShellHasSplitAreJoined(t *testing.T) {
 
 // samples has a value other than the default for every option.
 var samples = Values{Copies: "2", Tags: "fast,ssd", Apart: "zone", Servers: "b,a", Witnesses: "w", Async: "d", OnDegraded: "continue", HealAfter: "30m", Follow: "copy",
-	Keep: "1GiB", History: "24h", Snapshots: "daily:7", ScrubEvery: "7d", IOPS: "2000", Bandwidth: "100MiB/s", Backup: "no", Label: "team a/db", Shared: "yes", Image: "/dev/x"}
+	Keep: "1GiB", History: "24h", Snapshots: "daily:7", Group: "vm1", ScrubEvery: "7d", IOPS: "2000", Bandwidth: "100MiB/s", Backup: "no", Label: "team a/db", Shared: "yes", Image: "/dev/x"}
 
 func TestEveryOptionPassesThroughRequests(t *testing.T) {
 	if len(samples) != len(All) || samples.Check() != nil || CopiesMax != replica.MembersMax {
@@ -129,7 +129,7 @@ func TestEveryOptionPassesThroughRequests(t *testing.T) {
 func TestEveryOptionPassesThroughARoster(t *testing.T) {
 	var r roster.Roster
 	off := Values{Keep: "4GiB", OnDegraded: "suspend", ScrubEvery: "30d", Backup: "yes"}
-	for _, name := range []string{Tags, Apart, HealAfter, Follow, History, Snapshots, IOPS, Bandwidth, Label} {
+	for _, name := range []string{Tags, Apart, HealAfter, Follow, History, Snapshots, IOPS, Bandwidth, Label, Group} {
 		off[name] = Off
 	}
 	for _, want := range []Values{samples.Only(Settable), off} {

@@ -92,7 +92,7 @@ func OfReport(r *client.SetReport) Values {
 	return Of(&client.SetRequest{OnDegraded: r.OnDegraded, KeepBytes: r.KeepBytes, HistorySeconds: r.HistorySeconds, Label: &r.Label,
 		HealAfterSeconds: &p.HealAfterSeconds, Tags: &p.Tags, Apart: &p.Apart,
 		ScrubEverySeconds: &s.ScrubEverySeconds, Snapshots: &s.Snapshots, IOPS: &s.IOPS, BandwidthBytes: &s.BandwidthBytes, Follow: cmp.Or(s.Follow, Off),
-		Backup: new(!s.NoBackup)})
+		Backup: new(!s.NoBackup), Group: &s.Group})
 }
 
 // Report returns the options that are stored in a volume's roster (membership record). The option "history" is not
@@ -102,7 +102,7 @@ func Report(r *roster.Roster) client.SetReport {
 	if s := r.Settings; s.Chosen() != "" {
 		iops, bandwidth := s.Limits()
 		out.Settings = &client.Settings{IOPS: iops, BandwidthBytes: bandwidth,
-			ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Snapshots: s.Get(roster.KeySnapshots), Follow: s.Follow().Stored(), NoBackup: s.NoBackup()}
+			ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Snapshots: s.Get(roster.KeySnapshots), Follow: s.Follow().Stored(), NoBackup: s.NoBackup(), Group: s.Group()}
 	}
 	return out
 }
@@ -115,7 +115,11 @@ func Described(r *roster.Roster, shared bool, historySeconds int64) Values {
 	if r.ChosenPolicy() == 0 {
 		report.OnDegraded = ""
 	}
-	return OfReport(&report).With(Of(&client.CreateRequest{Shared: shared}))
+	values := OfReport(&report).With(Of(&client.CreateRequest{Shared: shared}))
+	if !values.isOn(Group) {
+		delete(values, Group) // a master of 0.7.0 would refuse a restore that names the option
+	}
+	return values
 }
 
 // PlacementOf converts a roster's placement for a report. It returns nil if none of its options is set.
@@ -150,6 +154,9 @@ func (v Values) Stored() Stored {
 	}
 	if q.Snapshots != nil {
 		s.Settings = s.Settings.With(roster.KeySnapshots, *q.Snapshots)
+	}
+	if q.Group != nil {
+		s.Settings = s.Settings.With(roster.KeyGroup, *q.Group)
 	}
 	if q.Follow != "" { // setting follow also ends the effect of an earlier promotion
 		s.Settings = s.Settings.With(roster.KeyFollow, roster.Follow(q.Follow).Stored()).With(roster.KeyPromoted, "").With(roster.KeyFetched, "")

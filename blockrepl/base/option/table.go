@@ -76,6 +76,7 @@ const (
 	Keep       = "keep"
 	History    = "history"
 	Snapshots  = "snapshots"
+	Group      = "group"
 	ScrubEvery = "scrub_every"
 	IOPS       = "iops"
 	Bandwidth  = "bandwidth"
@@ -113,6 +114,9 @@ var All = []*Option{{
 }, {
 	Name: Snapshots, Aliases: []string{"bookmarks"}, Arg: "SCHEDULE", Default: Off, Change: BySet, Late: true, field: "bookmarks", kind: plan{},
 	Help: "A schedule for snapshots, with the number to keep of each kind, such as hourly:24,daily:7,weekly:4,monthly:12.",
+}, {
+	Name: Group, Arg: "NAME", Default: Off, Change: BySet, Late: true, field: "group", kind: groupName{},
+	Help: "The group of the volume, such as the VM whose disk it is. The volumes of a group share their schedules, and get each scheduled snapshot at one instant.",
 }, {
 	Name: ScrubEvery, Arg: "TIME", Default: "30d", Change: BySet, Late: true, field: "scrub_every_seconds",
 	kind: period{least: time.Second, most: leapYear, example: "7d", monthsLikely: true},

@@ -69,6 +69,9 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 	if err := c.Lifecycle.Available(ctx, o.Name); err != nil {
 		return o, err
 	}
+	if err := c.Lifecycle.CheckGroup(ctx, o.UUID, o.Template.Settings.Group()); err != nil {
+		return o, err
+	}
 	some := o
 	if len(o.Servers) == 0 {
 		some.Servers = []record.ServerID{c.Host.ID}

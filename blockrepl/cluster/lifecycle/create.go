@@ -55,7 +55,7 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 // newEntry returns the directory's entry for a volume that is about to be created.
 func (l *Volumes) newEntry(e *datadir.Entry) directory.Volume {
 	d := directory.Volume{ID: e.UUID, Naming: directory.Naming{Name: e.Name, State: directory.New}, Size: e.Size}
-	d.Seats = directory.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
+	d.Seats = directory.SeatsOf(&roster.Roster{Settings: e.Template.Settings, Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
 		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
 	if began := e.Template.Began; began.Cause != "" {
 		d.Terms = []terms.Event{began}

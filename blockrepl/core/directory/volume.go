@@ -96,6 +96,10 @@ type Seats struct {
 	// Evicted lists the servers that a move has replaced.
 	Evicted []record.ServerID `json:"evicted,omitempty"`
 	Forks   []uint64          `json:"forks,omitempty"` // the ids of the forks: the promotions that were forced without a majority
+	// Group is the volume's option "group". Schedule is its option "snapshots", and is set only with Group. No volume has
+	// a group before the upgrade's gate is open.
+	Group    string `json:"group,omitempty"`
+	Schedule string `json:"schedule,omitempty"`
 }
 
 // Seat is the directory's entry for one member of a volume.
@@ -106,9 +110,12 @@ type Seat struct {
 	Voteless    bool               `json:"voteless,omitempty"`
 }
 
-// SeatsOf returns the directory's summary of a roster: its version, members and forks.
+// SeatsOf returns the directory's summary of a roster: its version, members, forks and group.
 func SeatsOf(r *roster.Roster) Seats {
-	s := Seats{Epoch: r.Epoch, Number: r.Number, Evicted: r.Evicted}
+	s := Seats{Epoch: r.Epoch, Number: r.Number, Evicted: r.Evicted, Group: r.Settings.Group()}
+	if s.Group != "" {
+		s.Schedule = r.Settings.Get(roster.KeySnapshots)
+	}
 	for _, m := range r.Members {
 		s.Members = append(s.Members, Seat{m.ID, m.Incarnation, m.Role, m.Role == roster.Async || !m.Votes && !r.IsZero()})
 	}
@@ -134,9 +141,10 @@ func (s Seats) Has(id record.ServerID) bool {
 	return slices.ContainsFunc(s.Members, func(m Seat) bool { return m.ID == id })
 }
 
-// SameAs reports whether s and o have the same master, members, evicted servers and forks. Their versions may differ.
+// SameAs reports whether s and o have the same master, members, evicted servers, forks and group. Their versions may differ.
 func (s Seats) SameAs(o Seats) bool {
-	return s.Master() == o.Master() && slices.Equal(s.Members, o.Members) && slices.Equal(s.Evicted, o.Evicted) && slices.Equal(s.Forks, o.Forks)
+	return s.Master() == o.Master() && slices.Equal(s.Members, o.Members) && slices.Equal(s.Evicted, o.Evicted) && slices.Equal(s.Forks, o.Forks) &&
+		s.Group == o.Group && s.Schedule == o.Schedule
 }
 
 // Blocks reports whether the chosen members are half of the voters or more, so that the others cannot elect a master.
@@ -263,6 +271,7 @@ const (
 	recordsName = "records " // Name or SectionName, in any state
 	everNamed   = "ever "    // one of AllNames
 	barsName    = "bars "    // a name in Bars
+	inGroup     = "group "   // the Group of a living volume
 )
 
 // AllNames returns the volume's present name and the former ones that its entry still has, sorted.
@@ -288,6 +297,9 @@ func (v *Volume) indexWords() []string {
 	}
 	for _, b := range v.Bars {
 		words = append(words, barsName+b.Name)
+	}
+	if v.State == Living && v.Group != "" {
+		words = append(words, inGroup+v.Group)
 	}
 	return words
 }

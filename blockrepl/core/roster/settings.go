@@ -19,6 +19,7 @@ const SettingsMax = 2048
 const (
 	KeyScrubEvery = "scrub_every"   // a time.Duration: the interval between scrubs; 0s is off
 	KeySnapshots  = "bookmarks"     // a schedule.Plan for automatic snapshots; the stored key says bookmarks
+	KeyGroup      = "group"         // the name of the volumes that are snapshotted together
 	KeyIOPS       = "iops"          // requests per second, in decimal
 	KeyBandwidth  = "bandwidth"     // bytes per second, in decimal
 	KeyHistory    = "first_history" // a time.Duration: a new volume's initial history length; later values are in its log
@@ -94,3 +95,6 @@ func (s Settings) ScrubEvery() time.Duration {
 
 // NoBackup reports whether the volume is left out of the archive.
 func (s Settings) NoBackup() bool { return s.Get(KeyBackup) == "no" }
+
+// Group returns the name of the volume's group, or "".
+func (s Settings) Group() string { return s.Get(KeyGroup) }

@@ -54,6 +54,7 @@ func (d *API) statusRoutes() []operation.Route {
 		Query: []operation.Parameter{
 			only,
 			{Name: client.NameParameter, Type: operation.Text, Summary: "Only the volumes whose name or label contains this text, or matches this pattern."},
+			{Name: client.GroupParameter, Type: operation.Text, Summary: "Only the volumes of this group. The request is refused unless a majority of the servers answers."},
 			{Name: client.LimitParameter, Type: operation.Number, Summary: "The most volumes on one page."},
 			{Name: client.AfterParameter, Type: operation.Text, Summary: "Where the page begins: the field next of the previous page."},
 			{Name: "here", Type: operation.Flag, Summary: "Only the volumes of this server."},

@@ -45,6 +45,13 @@ func (d *API) serveStatus(w http.ResponseWriter, r *http.Request) {
 func (d *API) serveList(w http.ResponseWriter, r *http.Request) {
 	view := d.viewOf(r.Context())
 	switch q := r.URL.Query(); {
+	case q.Has(client.GroupParameter):
+		list, err := d.ListGroup(r.Context(), q.Get(client.GroupParameter), view.Scope)
+		if err != nil {
+			operation.Refuse(w, err)
+			return
+		}
+		operation.Answer(w, view.list(list))
 	case q.Has(client.OnlyParameter):
 		keys, err := parseKeys(q)
 		if err != nil {

@@ -25,8 +25,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the snapshot command with several volumes. Does: runs attempts until one succeeds, and undoes the
-// attempts that fail. Goes to: round.go.
+// Comes from: the snapshot command with several volumes, or a group's schedule. Does: runs attempts until one succeeds,
+// and undoes the attempts that fail. Goes to: round.go.
 
 // Service is one server's part in group snapshots, as coordinator and as master. It is safe for concurrent use.
 type Service struct {
@@ -54,6 +54,9 @@ type Attempt struct {
 	Hold bool                       `json:"hold,omitempty"`
 	// AdminHold is that of writers.Snapshot.
 	AdminHold bool `json:"admin_hold,omitempty"`
+	// Scheduled is set if a schedule takes the snapshot. Neither a full disk nor a project's bound refuses it then,
+	// because only new snapshots let the old ones go.
+	Scheduled bool `json:"scheduled,omitempty"`
 }
 
 // took reports whether this attempt took snapshot b. b may be nil.
@@ -80,14 +83,36 @@ func CheckVolumes(volumes []string) error {
 func (s *Service) Take(ctx context.Context, q *client.GroupSnapshotRequest) (client.GroupSnapshotReport, error) {
 	ids := map[string]record.VolumeID{} // the first attempt resolves the names to these ids
 	adminHold := q.Hold && pointintime.HoldsAsAdmin(ctx)
+	return s.take(ctx, Attempt{Name: q.Name, KeepSeconds: q.KeepSeconds, Volumes: q.Volumes, IDs: ids, Hold: q.Hold, AdminHold: adminHold}, q.DryRun)
+}
+
+// TakeScheduled is the server's volume.GroupSnapshotFunc.
+func (s *Service) TakeScheduled(ctx context.Context, group, snapshot string) error {
+	a := Attempt{Name: snapshot, IDs: map[string]record.VolumeID{}, Scheduled: true}
+	for _, v := range s.server.Directory().Metadata().Group(group) {
+		a.Volumes = append(a.Volumes, v.Name)
+		a.IDs[v.Name] = v.ID
+	}
+	err := CheckVolumes(a.Volumes)
+	if err == nil {
+		_, err = s.take(ctx, a, false)
+	}
+	if err != nil {
+		return fmt.Errorf("group %s: %w", group, err)
+	}
+	return nil
+}
+
+// take repeats the attempt a, each time with a new Time, until it succeeds or fails for good.
+func (s *Service) take(ctx context.Context, a Attempt, dryRun bool) (client.GroupSnapshotReport, error) {
 	for began, pause := time.Now(), pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		// The time identifies the attempt. A random offset keeps apart two commands that read the same time from the
 		// clock.
-		at := s.server.Wall().Add(-rand.N(100 * time.Microsecond))
-		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes, ids, q.Hold, adminHold}), q.DryRun)
-		if err == nil && adminHold && !q.DryRun {
-			for _, name := range q.Volumes {
-				err = errors.Join(err, s.server.Lifecycle().ConfirmHold(ctx, ids[name]))
+		a.Time = s.server.Wall().Add(-rand.N(100 * time.Microsecond)).UnixNano()
+		report, err := s.try(ctx, s.newRound(a), dryRun)
+		if err == nil && a.AdminHold && !dryRun {
+			for _, name := range a.Volumes {
+				err = errors.Join(err, s.server.Lifecycle().ConfirmHold(ctx, a.IDs[name]))
 			}
 		}
 		f, failed := errors.AsType[*failure](err)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
@@ -137,7 +138,7 @@ func (s *Service) check(a *Attempt, ctx context.Context, v *volume.Volume) (Outc
 	o, err := a.check(ctx, v)
 	o.NeedsGrant = s.server.Host().Quotas.LimitsSnapshots(v)
 	if err == nil && o.NeedsGrant {
-		_, err = s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{Snapshot: a.Name, DryRun: true})
+		_, err = s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{Snapshot: a.Name, Scheduled: a.Scheduled, DryRun: true})
 	}
 	return o, quotaFailure(err)
 }
@@ -145,7 +146,7 @@ func (s *Service) check(a *Attempt, ctx context.Context, v *volume.Volume) (Outc
 // grant has the quota of the volume's project grant the snapshot until the step "end". It precedes the freeze, because
 // writes must not wait for the cluster's majority.
 func (s *Service) grant(a *Attempt, ctx context.Context, v *volume.Volume) (Outcome, error) {
-	_, err := s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{Snapshot: a.Name, Attempt: a.Time})
+	_, err := s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{Snapshot: a.Name, Scheduled: a.Scheduled, Attempt: a.Time})
 	return Outcome{}, quotaFailure(err)
 }
 
@@ -163,6 +164,9 @@ func quotaFailure(err error) error {
 	if over, refused := errors.AsType[*directory.QuotaError](err); refused {
 		return &failure{Text: over.Error(), OverQuota: true}
 	}
+	if fault.KindOf(err).Cause == client.CauseOverQuota { // the project's bound
+		return &failure{Text: err.Error(), Cause: client.CauseOverQuota}
+	}
 	return err
 }
 
@@ -174,7 +178,10 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 		return Outcome{}, err
 	}
 	list := v.PointInTime().AllSnapshots(ctx)
-	if err := cmp.Or(v.CheckNoSplit(), pointintime.CheckRoom(list), v.PointInTime().CheckNew(list)); err != nil {
+	if err := cmp.Or(v.CheckNoSplit(), pointintime.CheckRoom(list)); err != nil {
+		return Outcome{}, &failure{Text: err.Error()}
+	}
+	if err := v.PointInTime().CheckNew(list); err != nil && !a.Scheduled {
 		return Outcome{}, &failure{Text: err.Error()}
 	}
 	status, err := v.StatusSoon(ctx)

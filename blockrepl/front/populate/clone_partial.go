@@ -61,6 +61,9 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 	if err := r.Snapshot.CheckShown(q.At, q.AtSeq); err != nil {
 		return r, err
 	}
+	if err := s.server.Lifecycle().CheckGroup(ctx, record.VolumeID{}, given.Stored().Settings.Group()); err != nil {
+		return r, err
+	}
 	r.HistorySeconds = historyOf(ctx, v, q.HistorySeconds)
 	if err := s.server.Lifecycle().Available(ctx, q.To); err != nil {
 		return r, err
@@ -156,8 +159,9 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 		return err
 	}
 	o := inherited(&status.Config, placesAnew(q))
-	// History and snapshots are set later, or they would retain the copy's writes.
-	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots))); err != nil {
+	// History and snapshots are set later, or they would retain the copy's writes. So is the group, which gets no snapshot
+	// while one of its volumes is being filled.
+	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots, option.Group))); err != nil {
 		return err
 	}
 	if err := s.server.CheckNamed(ctx, o.All()); err != nil {
@@ -198,12 +202,12 @@ func clonedFrom(source record.VolumeID, number uint64) terms.Event {
 	return terms.Event{Cause: terms.Cloned, Origin: terms.Origin{Volume: source, Number: record.Seq(number)}}
 }
 
-// inherited returns the options that a clone takes from its source: all but the source's names and its schedule of
-// snapshots.
+// inherited returns the options that a clone takes from its source: all but the source's names, its group and its
+// schedule of snapshots.
 func inherited(source *wire.State, placedAnew bool) volume.Options {
 	o := volume.Options{OnDegraded: source.ChosenPolicy(), Keep: source.Keep, Shared: source.Shared, Placement: source.Placement}
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, volume.NoHealing)
-	o.Template.Settings = source.Settings.Chosen().Apply(roster.KeySnapshots + "=")
+	o.Template.Settings = source.Settings.Chosen().Apply(roster.KeySnapshots + "= " + roster.KeyGroup + "=")
 	if o.OnDegraded == roster.Majority {
 		o.OnDegraded = 0 // the default, which is majority if there are enough servers
 	}

@@ -63,6 +63,9 @@ func (s *service) set(ctx context.Context, v *volume.Volume, q client.SetRequest
 	if err != nil {
 		return out, err
 	}
+	if err := s.host.Server.Lifecycle().CheckGroup(ctx, v.UUID(), change.Settings.Group()); err != nil {
+		return out, err
+	}
 	changesRoster := change != replica.SetOptions{}
 	if changesRoster || history == nil {
 		res, err := v.Command(ctx, func(id uint64) replica.Event {
@@ -104,6 +107,10 @@ func (s *service) set(ctx context.Context, v *volume.Volume, q client.SetRequest
 	out.HistorySeconds = q.HistorySeconds
 	if h := v.PointInTime().History(); h != nil && history == nil {
 		out.HistorySeconds = &h.WantedSeconds
+	}
+	changesGroup := q.Group != nil || q.Snapshots != nil && v.State().Roster.Settings.Group() != ""
+	if changesGroup && !q.DryRun {
+		return out, s.host.Server.Lifecycle().CommitGroup(ctx, v)
 	}
 	return out, nil
 }

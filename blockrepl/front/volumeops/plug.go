@@ -32,6 +32,7 @@ func Plug(h *operation.Host) operation.Plug {
 func (s *service) start() {
 	s.populate = operation.Shared(s.host, populate.New)
 	s.groups = group.New(s.host.Server, s.host.Log)
+	s.host.Server.Host().OnGroupSnapshot(s.groups.TakeScheduled)
 	s.populate.Serve()
 	jobRoute.Serve(s.host.Server.Relay, func(_ context.Context, id string) (jobState, error) { return s.jobs.get(id), nil })
 	s.groups.Serve(func(a group.Attempt) error {

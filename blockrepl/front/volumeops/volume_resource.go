@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -176,11 +177,7 @@ func (s *service) editsOf(ctx context.Context, in *operation.Input, v *volume.Vo
 
 // lossBy names the history and the snapshots that new options delete. It refuses them unless the sender accepts that.
 func (s *service) lossBy(ctx context.Context, in *operation.Input, v *volume.Volume, values option.Values) (string, error) {
-	if !values.MayDelete() {
-		return "", nil
-	}
-	list, err := s.currentSnapshots(ctx, operation.At{Volume: v.Name(), ID: v.UUID()})
-	loss := values.Loss(&list, s.host.Server.Wall())
+	loss, err := s.describeLoss(ctx, v, values)
 	switch {
 	case in.Has(operation.AcceptLoss):
 		return loss, nil
@@ -188,6 +185,26 @@ func (s *service) lossBy(ctx context.Context, in *operation.Input, v *volume.Vol
 		return "", fault.Loss(loss)
 	}
 	return "", err
+}
+
+func (s *service) describeLoss(ctx context.Context, v *volume.Volume, values option.Values) (string, error) {
+	var losses []string
+	was := v.State().Roster.Settings
+	if now := was.Apply(values.Stored().Settings); was.Group() != "" || now.Group() != "" {
+		loss, err := s.groupLoss(ctx, v, was, now)
+		if err != nil {
+			return "", err
+		}
+		losses = append(losses, loss)
+		values = values.Only(option.Except(option.Snapshots))
+	}
+	var err error
+	if values.MayDelete() {
+		var list client.VolumeSnapshots
+		list, err = s.currentSnapshots(ctx, operation.At{Volume: v.Name(), ID: v.UUID()})
+		losses = append(losses, values.Loss(&list, s.host.Server.Wall()))
+	}
+	return strings.Join(slices.DeleteFunc(losses, func(loss string) bool { return loss == "" }), ", and "), err
 }
 
 // edit is the part of a PATCH that is made at once.

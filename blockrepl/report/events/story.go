@@ -251,7 +251,7 @@ func reportOptions(old, r *roster.Roster, add adder) {
 		"heal_after_seconds", number(int64(p.HealAfter.Seconds())), "tags", p.Tags, "apart", p.Apart)
 	s := r.Settings
 	iops, bandwidth := s.Limits()
-	report(client.EventSettings, []string{option.ScrubEvery, option.Snapshots, option.Follow, option.IOPS, option.Bandwidth, option.Backup, option.Label}, string(s),
+	report(client.EventSettings, []string{option.ScrubEvery, option.Snapshots, option.Follow, option.IOPS, option.Bandwidth, option.Backup, option.Label, option.Group}, string(s),
 		"scrub_every_seconds", number(int64(s.ScrubEvery().Seconds())), "bookmarks", s.Get(roster.KeySnapshots), "follow", string(s.Follow()),
 		"iops", number(iops), "bandwidth_bytes", number(bandwidth))
 	policy := r.OnDegraded.String()

@@ -3,11 +3,15 @@ package status
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -53,6 +57,29 @@ func (d *Reporter) ListNamed(ctx context.Context, keys []string) (list client.Vo
 	list.Removed = slices.DeleteFunc(list.Removed, func(v client.KeptVolume) bool { return !slices.Contains(keys, v.UUID) })
 	d.addFeaturesToList(&list, false)
 	return list
+}
+
+// ListGroup lists the volumes of a group that are in scope, as a majority of the servers knows the group.
+func (d *Reporter) ListGroup(ctx context.Context, group string, scope directory.Scope) (client.VolumeList, error) {
+	list := client.VolumeList{Volumes: []client.VolumeLine{}}
+	if err := d.server.Directory().CatchUp(ctx, false); err != nil {
+		return list, fault.Because(client.CauseUnavailable, fmt.Errorf("%w: cannot know the volumes of group %.64s: %v", replica.ErrRefused, group, err))
+	}
+	members := slices.DeleteFunc(d.server.Directory().Metadata().Group(group), func(v directory.Volume) bool { return !scope.HasVolume(v.Name, v.ID) })
+	var ids []string
+	for _, v := range members {
+		ids = append(ids, v.ID.String())
+	}
+	found := d.ListNamed(ctx, ids).Volumes
+	for _, v := range members {
+		line := client.VolumeLine{UUID: v.ID.String(), SizeBytes: v.Size, State: client.StateUnreachable, InSync: []string{}, Members: roster.Strings(v.MemberIDs())}
+		if i := slices.IndexFunc(found, func(l client.VolumeLine) bool { return l.UUID == line.UUID }); i >= 0 {
+			line = found[i]
+		}
+		line.Name, line.Group = v.Name, group // the copy that has answered may have missed a change
+		list.Volumes = append(list.Volumes, line)
+	}
+	return list, nil
 }
 
 // listsAll reports whether the list accounts for every name or uuid in keys, either by a volume that has a master or by
@@ -141,6 +168,7 @@ func volumeLine(ctx context.Context, v *volume.Volume) client.VolumeLine {
 	c := &status.Config
 	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(status.State), status.Size, c.Master().String(), roster.Strings(c.MemberIDs())
 	l.Label = c.Settings.Text(roster.KeyLabel)
+	l.Group = c.Settings.Group()
 	l.Claim = c.Settings.Get(roster.KeyClaim)
 	l.InSync = roster.Strings(roster.IDs(c.InSync))
 	if d := v.CopyDisk(); d != nil && c.HasInSync(status.Self) && l.State != client.StateFailed {

@@ -1,9 +1,11 @@
 package pointintime
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,10 +34,33 @@ const (
 // scheduler takes and removes a volume's scheduled snapshots.
 type scheduler struct {
 	job
-	plan    atomic.Pointer[schedule.Plan]
-	changed atomic.Bool // the plan is new, so the next check is due at once
+	own     atomic.Pointer[duty] // from the volume's own settings
+	changed atomic.Bool          // own is new, so the next check is due at once
 
 	state schedule.Schedule // owned by the job
+}
+
+// duty is a volume's part in a schedule.
+type duty struct {
+	plan  schedule.Plan
+	group string // "" if the volume has no group
+	takes bool   // this volume's master takes the snapshots; otherwise it only removes the surplus
+}
+
+// duty returns what the volume must do now. In a group, the first volume with a schedule takes the snapshots of all.
+func (t *Service) duty() duty {
+	d := *cmp.Or(t.scheduler.own.Load(), new(duty))
+	if d.group == "" {
+		return d
+	}
+	members := t.o.Group(d.group)
+	for _, m := range members {
+		plan, _ := schedule.Parse(m.Schedule) // as in NoteSettings
+		d.plan = schedule.Join(d.plan, plan)
+	}
+	first := slices.IndexFunc(members, func(m directory.Volume) bool { return m.Schedule != "" })
+	d.takes = first >= 0 && members[first].ID == t.v.UUID()
+	return d
 }
 
 // NoteSettings adopts the snapshot schedule and the initial length of the history from the volume's settings. It
@@ -44,17 +69,15 @@ func (t *Service) NoteSettings(s roster.Settings) {
 	first, _ := time.ParseDuration(s.Get(roster.KeyHistory))
 	t.firstHistory.Store(int64(first))
 	plan, _ := schedule.Parse(s.Get(roster.KeySnapshots))
-	if old := t.scheduler.plan.Swap(&plan); old == nil || *old != plan {
+	own := duty{plan: plan, group: s.Group(), takes: true}
+	if old := t.scheduler.own.Swap(&own); old == nil || *old != own {
 		t.scheduler.changed.Store(true)
 	}
 }
 
 // noteSchedule sets the Schedule field of each snapshot in list that the schedule will remove some day.
 func (t *Service) noteSchedule(list *client.VolumeSnapshots) {
-	plan := t.scheduler.plan.Load()
-	if plan == nil {
-		return
-	}
+	plan := t.duty().plan
 	for _, part := range [][]client.Snapshot{list.Snapshots, list.Missing} {
 		for i := range part {
 			part[i].Schedule = plan.Removing(part[i].Name)
@@ -66,15 +89,17 @@ func (t *Service) noteSchedule(list *client.VolumeSnapshots) {
 // block the sweep.
 func (t *Service) sweepSchedule() {
 	s, now := &t.scheduler, t.o.Clock()
-	plan := s.plan.Load()
-	if plan == nil || *plan == (schedule.Plan{}) || t.o.Store == nil || t.v.Filling() != "" || t.v.Standby().IsStandby() ||
-		now.Sub(s.at) < scheduleEvery && !s.changed.Load() {
+	if now.Sub(s.at) < scheduleEvery && !s.changed.Load() {
+		return
+	}
+	d := t.duty()
+	if d.plan == (schedule.Plan{}) || t.o.Store == nil || t.v.Filling() != "" || t.v.Standby().IsStandby() {
 		return
 	}
 	started := s.start(now, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, scheduleWait)
 		defer cancel()
-		err := t.followSchedule(ctx, *plan)
+		err := t.followSchedule(ctx, d)
 		if errors.Is(err, apply.ErrStopped) {
 			return nil
 		}
@@ -88,18 +113,25 @@ func (t *Service) sweepSchedule() {
 	}
 }
 
-func (t *Service) followSchedule(ctx context.Context, plan schedule.Plan) error {
-	state := &t.scheduler.state
+func (t *Service) followSchedule(ctx context.Context, d duty) error {
+	plan, state := d.plan, &t.scheduler.state
+	due := func(list []schedule.Snapshot) (take, remove []string) {
+		take, remove = state.Due(plan, list, t.scheduleNow())
+		if !d.takes {
+			return nil, remove
+		}
+		return take, remove
+	}
 	var own []schedule.Snapshot
 	for _, b := range t.Snapshots() {
 		own = append(own, schedule.Snapshot{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time), Held: b.Held()})
 	}
-	if take, remove := state.Due(plan, own, t.scheduleNow()); len(take)+len(remove) == 0 || !t.v.State().Leads {
+	if take, remove := due(own); len(take)+len(remove) == 0 || !t.v.State().Leads {
 		return nil
 	}
 	all := t.AllSnapshots(ctx)
 	list := scheduled(all)
-	take, _ := state.Due(plan, list, t.scheduleNow())
+	take, _ := due(list)
 	for _, name := range take {
 		list = append(list, schedule.Snapshot{Name: name, Time: t.o.Wall()})
 	}
@@ -111,12 +143,12 @@ func (t *Service) followSchedule(ctx context.Context, plan schedule.Plan) error 
 		}
 	}
 	for _, name := range take {
-		err := t.o.TakeScheduled(ctx, name)
+		err := t.o.TakeScheduled(ctx, d.group, name)
 		// Make room only if one snapshot less is enough. A project that is above its quota would otherwise lose the old
 		// snapshot, and get no new one.
 		if over, refused := errors.AsType[*directory.QuotaError](err); refused && over.Used <= over.Limit {
 			if err = makeRoom(); err == nil {
-				err = t.o.TakeScheduled(ctx, name)
+				err = t.o.TakeScheduled(ctx, d.group, name)
 			}
 		}
 		if err != nil {

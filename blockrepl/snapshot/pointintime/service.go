@@ -22,6 +22,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -91,9 +92,11 @@ type Options struct {
 	Image   *image.Image    // not nil if Store is set
 	Applier *apply.Applier
 	Jobs    *jobs.Runner // runs the volume's background jobs
-	// TakeScheduled takes a snapshot that the schedule names. It returns a *directory.QuotaError if the volume's project
-	// may have no more snapshots.
-	TakeScheduled func(ctx context.Context, name string) error
+	// TakeScheduled takes a snapshot that the schedule names: of all volumes of a group, or of this volume if group is "".
+	// In that case it returns a *directory.QuotaError if the volume's project may have no more snapshots.
+	TakeScheduled func(ctx context.Context, group, name string) error
+	// Group returns the volumes of a group, in the same order on every server.
+	Group func(name string) []directory.Volume
 	// InitialHistory is the length of the history until SetHistory changes it.
 	InitialHistory time.Duration
 	Clock          func() replica.Time

@@ -116,7 +116,7 @@ func (s *Service) LimitsSnapshots(v *volume.Volume) bool {
 // *replica.ElsewhereError unless this server is the master, and a *directory.QuotaError if the project has no room.
 // Every error is a refusal. The command's record must be tied to Grant.Epoch, or to a precondition from before this call.
 func (s *Service) Grant(ctx context.Context, v *volume.Volume, c volume.QuotaChange) (volume.Grant, error) {
-	if c.Snapshot != "" {
+	if c.Snapshot != "" && !c.Scheduled {
 		if err := s.checkBound(ctx, s.Of(v)); err != nil {
 			return (*Grant)(nil), err
 		}

@@ -32,7 +32,7 @@ func backupRestoreCommand() *cli.Command {
 TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created: that is
 much faster than filling an existing one. It is called VOLUME.partial until it is whole. The
 backup supplies the options that no flag gives. The command names and leaves out the options that
-do not fit this cluster. It also leaves out the label if you restore under another name.
+do not fit this cluster. It also leaves out the label and the group under another name.
 If the archive has two branches of the volume, the command prints --at NUMBER/CHECKSUM for each.
 If somebody has deleted or overwritten the backups in a bucket with versioning, add --as-of.
 
@@ -45,6 +45,9 @@ again.
 Snapshots stay in the archive, unless you add --with-snapshots. That makes a new volume with the
 named snapshots up to the restored moment, and their times and holds. It runs as a job, like
 --all.
+
+group:NAME restores all volumes of a group at the snapshot of --at. All are checked first, and
+then restored in turn. With --source group:OTHER they get new names, as a group's clones do.
 
 --all restores every volume of the archive, or those whose name, label or id matches a PATTERN.
 It leaves out a volume that a later volume has replaced. It leaves out a removed volume unless a
@@ -65,6 +68,7 @@ EXAMPLES:
    blockrepl backup restore yesterday --source vol0 --at -1d
    blockrepl backup restore old --source vol0@monday
    blockrepl backup restore vol0 --with-snapshots
+   blockrepl backup restore group:vm2 --source group:vm1@monday
    blockrepl backup restore --all --archive s3://backups/lab --key /etc/blockrepl/archive.key
    blockrepl backup restore --all 'db-*' --at monday --copies 2
 
@@ -121,7 +125,13 @@ func restore(c *cli.Context, a *client.Client) error {
 	q := client.RestoreJobRequest{ArchivePlace: at, Cluster: c.String("cluster"), Source: source, At: to, Options: given,
 		WithSnapshots: c.Bool("with-snapshots"), VolumesOnly: c.Bool("volumes-only"), AcceptLoss: c.Bool("accept-loss"),
 		IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
-	switch {
+	switch group, isGroup := strings.CutPrefix(c.Args().First(), groupPrefix); {
+	case isGroup && c.Bool("all"):
+		return term.Usagef("backup restore: a group does not go with --all")
+	case isGroup:
+		return restoreGroup(c, a, group, q)
+	case strings.HasPrefix(source, groupPrefix):
+		return term.Usagef("backup restore: a group is restored as a group, such as group:%s", c.Args().First())
 	case c.Bool("all") && (c.IsSet("source") || given[option.Label] != "" || given[option.Image] != ""):
 		return term.Usagef("backup restore: --source, --label and --image are about one volume, and do not go with --all")
 	case c.Bool("all"):
@@ -145,7 +155,7 @@ func checkRestoredName(c *cli.Context) error {
 		return term.Usagef("backup restore: --volumes-only needs --all")
 	case strings.Contains(volume, "@"):
 		return term.Usagef("backup restore: a snapshot is restored into a volume of its own: %v", finding.Run("backup restore", "NEW", "--source", volume))
-	case !client.ValidName(volume):
+	case !client.ValidName(strings.TrimPrefix(volume, groupPrefix)):
 		return term.Usagef("backup restore: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", volume)
 	}
 	return nil

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"math"
@@ -32,6 +33,7 @@ takes the snapshot at the same moment. From then on the servers keep what is ove
 
 Several volumes, such as a database and its log, get the snapshot at one instant, or none does.
 Their writes wait for that, usually for milliseconds and at most for a second at a time.
+group:NAME stands for all volumes whose option "group" is NAME.
 
 Old contents take space beside the journal. A full disk never costs a snapshot: new ones
 are refused, and then writes wait.
@@ -41,6 +43,7 @@ EXAMPLES:
    blockrepl snapshot create vol0@monday --expire 7d
    blockrepl snapshot create vol0@year-end --hold
    blockrepl snapshot create db-data@nightly db-log@nightly
+   blockrepl snapshot create group:vm1@nightly
 ` + volumeExits,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "expire", Usage: "remove it after `TIME`, such as 12h or 7d (default: never)"},
@@ -65,6 +68,7 @@ removes one as their plugins do, such as a snapshot that the platform has forgot
 EXAMPLES:
    blockrepl snapshot remove vol0@monday
    blockrepl snapshot remove db-data@nightly db-log@nightly
+   blockrepl snapshot remove group:vm1@nightly
 ` + volumeExits,
 		Flags: adminFlags(&cli.BoolFlag{Name: "as-platform", Usage: "continue although the snapshot belongs to Kubernetes or Proxmox"}, dryRunFlag()),
 		Action: snapshotAction(math.MaxInt, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
@@ -83,6 +87,7 @@ func snapshotHoldCommand() *cli.Command {
 
 EXAMPLES:
    blockrepl snapshot hold vol0@monday
+   blockrepl snapshot hold group:vm1@monday
 ` + volumeExits,
 		Flags:  adminFlags(dryRunFlag()),
 		Action: snapshotAction(1, holdSnapshot),
@@ -98,6 +103,7 @@ func snapshotReleaseCommand() *cli.Command {
 
 EXAMPLES:
    blockrepl snapshot release vol0@monday
+   blockrepl snapshot release group:vm1@monday
 ` + volumeExits,
 		Flags:  adminFlags(dryRunFlag()),
 		Action: snapshotAction(1, holdSnapshot),
@@ -125,7 +131,11 @@ func snapshotAction(most int, do func(c *cli.Context, a *client.Client, volumes 
 			if name != "" && own != name {
 				return term.Usagef("%s: %s and %s have different names; type one command for each name", commandName(c), args[0], arg)
 			}
-			volumes = append(volumes, volume)
+			meant, err := volumesOf(c, a, volume)
+			if err != nil {
+				return err
+			}
+			volumes = append(volumes, meant...)
 			name = own
 		}
 		return do(c, a, volumes, name)
@@ -154,7 +164,21 @@ func createSnapshot(c *cli.Context, a *client.Client, volumes []string, name str
 
 // holdSnapshot runs `snapshot hold` or `snapshot release`, depending on the command's name.
 func holdSnapshot(c *cli.Context, a *client.Client, volumes []string, name string) error {
-	return changeSnapshot(c, a, volumes, client.SnapshotRequest{Name: name, Existing: true, Hold: c.Command.Name == "hold"})
+	q := client.SnapshotRequest{Name: name, Existing: true, Hold: c.Command.Name == "hold"}
+	if len(volumes) == 1 {
+		return changeSnapshot(c, a, volumes, q)
+	}
+	g := groupUse[client.SnapshotReport]{volumes: volumes, separate: true,
+		snapshot: func(_ int, r *client.SnapshotReport) *client.Snapshot { return &r.Snapshot },
+		show:     func(w io.Writer, r *client.SnapshotReport, _ bool) { printChange(c, w, r.Volume, &q, r) },
+		run: func(ctx context.Context, i int, plan *client.SnapshotReport) (client.SnapshotReport, error) {
+			q.DryRun = plan == nil
+			return a.Snapshot(ctx, volumes[i], q)
+		}}
+	for _, volume := range volumes {
+		g.words = append(g.words, []string{volume + "@" + name})
+	}
+	return g.perform(c)
 }
 
 // changeSnapshot sends q, a request to create, remove, hold or release a snapshot, for one volume or for several at

@@ -13,16 +13,18 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Comes from: snapshot rollback and volume clone with several volumes. Does: checks all volumes by dry runs, and then
+// Comes from: snapshot rollback, volume clone and backup restore with several volumes. Does: checks all volumes by dry runs, and then
 // changes one after the other. Goes to: the operation on each volume, which keeps its own guards.
 
 // groupUse is a command on the volumes of one group snapshot.
 type groupUse[Report any] struct {
-	volumes []string
-	words   [][]string // the arguments that concern each volume
+	volumes  []string
+	words    [][]string // the arguments that concern each volume
+	flags    []string   // what a command that names the volumes needs to do the same
+	separate bool       // a command takes the words of only one volume
 	// run performs the command on one volume. plan is the report of its dry run, or nil to ask for that dry run.
 	run      func(ctx context.Context, i int, plan *Report) (Report, error)
-	snapshot func(*Report) *client.Snapshot
+	snapshot func(i int, plan *Report) *client.Snapshot
 	show     func(w io.Writer, r *Report, dryRun bool)
 	confirm  func(plans []Report) error // may be nil
 }
@@ -60,7 +62,7 @@ func (g *groupUse[Report]) check(ctx context.Context) ([]Report, error) {
 			f := asFailure(err)
 			return nil, &term.Failure{Code: f.Code, Err: fmt.Errorf("%s: %w; no volume was changed", volume, f.Err), Next: f.Next}
 		}
-		if b := g.snapshot(&plans[i]); !client.ValidSnapshot(b.Name) || !b.Time.Equal(g.snapshot(&plans[0]).Time) {
+		if b := g.snapshot(i, &plans[i]); !client.ValidSnapshot(b.Name) || !b.Time.Equal(g.snapshot(0, &plans[0]).Time) {
 			return nil, &term.Failure{Code: term.ExitRefused, Next: "if the volumes need not be consistent with each other, type one command for each",
 				Err: fmt.Errorf("%s are not named by a snapshot that one command took of them all; no volume was changed", strings.Join(g.volumes, ", "))}
 		}
@@ -83,7 +85,7 @@ func (g *groupUse[Report]) change(ctx context.Context, c *cli.Context, plans []R
 		}
 		if err != nil {
 			f := asFailure(err)
-			rest := finding.Run(commandName(c), slices.Concat(g.words[i:]...)...)
+			rest := g.commandsFrom(c, i)
 			return nil, &client.CommandError{Code: client.CodeIncomplete, Text: fmt.Sprintf("%d of %d volumes are done; %s: %v", i, len(plans), g.volumes[i], f.Err),
 				Next: strings.TrimPrefix(fmt.Sprintf("%s; for the remaining volumes, type this with the same options: %v", f.Next, rest), "; ")}
 		}
@@ -93,4 +95,17 @@ func (g *groupUse[Report]) change(ctx context.Context, c *cli.Context, plans []R
 		done = append(done, r)
 	}
 	return done, nil
+}
+
+// commandsFrom returns the command line that continues with volume i.
+func (g *groupUse[Report]) commandsFrom(c *cli.Context, i int) string {
+	arguments := g.words[i:]
+	if !g.separate {
+		arguments = [][]string{slices.Concat(arguments...)}
+	}
+	var lines []string
+	for _, words := range arguments {
+		lines = append(lines, finding.Run(commandName(c), slices.Concat(words, g.flags)...).Text)
+	}
+	return strings.Join(lines, " && ")
 }

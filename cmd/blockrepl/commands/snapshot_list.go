@@ -30,18 +30,28 @@ func snapshotListCommand() *cli.Command {
 how long it stays, and the servers that have it.
 
 With a VOLUME it also says how far back the history of each server reaches. --all names the
-automatic snapshots of that history. Without a VOLUME, --json prints an array.
+automatic snapshots of that history. Without a VOLUME, or with group:NAME, --json prints
+an array.
 
 EXAMPLES:
    blockrepl snapshot list
+   blockrepl snapshot list group:vm1
    blockrepl snapshot list vol0 --json | jq -r '.bookmarks[].name'
 ` + volumeExits,
 		Flags: adminFlags(&cli.BoolFlag{Name: "all", Usage: "list automatic ones, too"}),
 		Action: adminAction(optionalVolume, func(c *cli.Context, a *client.Client) error {
-			if c.NArg() == 0 {
+			switch word := strings.TrimSuffix(c.Args().First(), "@"); {
+			case c.NArg() == 0:
 				return listAllSnapshots(c, a)
+			case strings.HasPrefix(word, groupPrefix):
+				volumes, err := volumesOf(c, a, word)
+				if err != nil {
+					return err
+				}
+				return listSnapshotsOf(c, a, volumes, nil)
+			default:
+				return listSnapshots(c, a, word)
 			}
-			return listSnapshots(c, a, strings.TrimSuffix(c.Args().First(), "@"))
 		}),
 	}
 }
@@ -63,8 +73,7 @@ func listSnapshots(c *cli.Context, a *client.Client, volume string) error {
 	return list.CheckCurrent()
 }
 
-// listAllSnapshots prints the snapshots of every volume. It continues past a volume that does not answer, and fails at
-// the end.
+// listAllSnapshots prints the snapshots of every volume.
 func listAllSnapshots(c *cli.Context, a *client.Client) error {
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
@@ -72,17 +81,27 @@ func listAllSnapshots(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	lists := []client.VolumeSnapshots{}
 	var failed []error
 	if all.Incomplete != "" {
 		failed = append(failed, errors.New("the server cannot know all volumes: "+all.Incomplete))
 	}
+	var volumes []string
 	for _, v := range all.Volumes {
-		list, err := askOnce(c, a.Snapshots, v.Name)
+		volumes = append(volumes, v.Name)
+	}
+	return listSnapshotsOf(c, a, volumes, failed)
+}
+
+// listSnapshotsOf prints the snapshots of several volumes. It continues past a volume that does not answer, and fails
+// at the end with those errors and the ones in failed.
+func listSnapshotsOf(c *cli.Context, a *client.Client, volumes []string, failed []error) error {
+	lists := []client.VolumeSnapshots{}
+	for _, volume := range volumes {
+		list, err := askOnce(c, a.Snapshots, volume)
 		if _, gone := errors.AsType[*client.NoAnswerError](err); gone {
 			return err
 		} else if err != nil {
-			failed = append(failed, fmt.Errorf("the snapshots of %s are missing: %v", v.Name, err))
+			failed = append(failed, fmt.Errorf("the snapshots of %s are missing: %v", volume, err))
 			continue
 		}
 		if err := list.CheckCurrent(); err != nil {

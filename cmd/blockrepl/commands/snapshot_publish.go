@@ -40,6 +40,9 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(&cli.StringSliceFlag{Name: "project", Usage: "only to `PROJECT`; repeat for more (default: all)"}, dryRunFlag()),
 		Action: snapshotAction(1, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
+			if len(volumes) > 1 {
+				return term.Usagef("%s: a template is the snapshot of one volume; type one command for each of %s", commandName(c), someOf(volumes))
+			}
 			q := team.PublishRequest{Snapshot: name, Projects: parse.List(strings.Join(c.StringSlice("project"), ",")), DryRun: c.Bool("dry-run")}
 			if c.IsSet("project") && len(q.Projects) == 0 { // a script's unset variable must not publish to everybody
 				return term.Usagef("snapshot publish: --project is empty; name a project, or leave the flag out")
@@ -64,6 +67,9 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(dryRunFlag()),
 		Action: snapshotAction(1, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
+			if len(volumes) > 1 {
+				return term.Usagef("%s: a template is the snapshot of one volume; type one command for each of %s", commandName(c), someOf(volumes))
+			}
 			return command(c, team.Unpublish.Via(a), volumes[0], team.UnpublishRequest{Snapshot: name, DryRun: c.Bool("dry-run")}, func(w io.Writer, r *team.Template) {
 				fmt.Fprintf(w, would(c, "%s@%s is withdrawn, and stays held\n", "%s@%s would be withdrawn, and stay held\n"), r.Volume, r.Snapshot)
 			})

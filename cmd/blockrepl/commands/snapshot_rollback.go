@@ -42,7 +42,7 @@ any other, even while the first rollback is still running.
 
 Several volumes can go back to a snapshot that one command took of them all. All are checked
 first, and then rolled back in turn. If one fails, the error names the rest.
-With --json the command prints a list.
+With --json the command prints a list. group:NAME stands for all volumes of a group.
 
 On a terminal it asks for the volume's name, or the group's snapshot; elsewhere it needs --yes.
 
@@ -50,6 +50,7 @@ EXAMPLES:
    blockrepl snapshot rollback vol0@before-upgrade --dry-run
    blockrepl snapshot rollback vol0@before-upgrade
    blockrepl snapshot rollback db@nightly log@nightly
+   blockrepl snapshot rollback group:vm1@nightly
 
 EXIT STATUS:
    0 done   1 an error, the rollback has stalled, or the outcome is unknown   2 wrong usage
@@ -100,7 +101,7 @@ func rollback(c *cli.Context, a *client.Client, volumes []string, to string) err
 
 // rollbackGroup rolls several volumes back to their snapshot q.To. q is a dry run.
 func rollbackGroup(c *cli.Context, a *client.Client, volumes []string, q client.RollbackRequest) error {
-	g := groupUse[client.RollbackReport]{volumes: volumes, snapshot: func(r *client.RollbackReport) *client.Snapshot { return &r.To }}
+	g := groupUse[client.RollbackReport]{volumes: volumes, snapshot: func(_ int, r *client.RollbackReport) *client.Snapshot { return &r.To }}
 	for _, volume := range volumes {
 		g.words = append(g.words, []string{volume + "@" + q.To})
 	}

@@ -25,8 +25,8 @@ func volumeCloneCommand() *cli.Command {
 		UsageText: "blockrepl volume clone VOLUME@SNAPSHOT NAME [VOLUME@SNAPSHOT NAME]... [options]",
 		Description: `Creates the volume NAME with what VOLUME held at SNAPSHOT, and copies it while VOLUME stays in
 use. Afterwards neither depends on the other. The new volume can be used when the command
-ends. It has the options of VOLUME, except its label and its schedule of snapshots, unless flags
-give others. Its history begins now.
+ends. It has the options of VOLUME, except its label, its group and its schedule of snapshots,
+unless flags give others. Its history begins now.
 
 It is on the servers of VOLUME, except any that is draining, full or down and can be replaced.
 Each copies it locally; on XFS, btrfs and thin LVM the two volumes share their blocks. With
@@ -39,12 +39,16 @@ anything else to NAME is refused.
 Several pairs clone the volumes of a snapshot that one command took of them all. All are checked
 first, and then cloned in turn; --json prints a list. If one fails, the error names the rest.
 
+group:GROUP@SNAPSHOT clones all volumes of a group into the new group NAME. In their names, NAME
+takes the place of a leading GROUP, or else is put in front.
+
 EXAMPLES:
    blockrepl snapshot create vol0@monday && blockrepl volume clone vol0@monday test
    blockrepl volume clone vol0@monday test --servers d,e
    blockrepl volume clone vol0@monday test --copies 2 --tags ssd
    blockrepl volume clone vol0@-15m test
    blockrepl volume clone db@nightly test-db log@nightly test-log
+   blockrepl volume clone group:vm1@nightly vm2
 ` + volumeExits,
 		Flags:  withTimeout(adminFlags(append(optionFlags(cloneOptions, cloneDefault), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
 		Action: adminAction(arguments{2, 2 * client.GroupMax, "VOLUME@SNAPSHOT and NAME"}, volumeClone),
@@ -56,7 +60,7 @@ EXAMPLES:
 var cloneOptions = option.Except(option.Image)
 
 func cloneDefault(o *option.Option) string {
-	if o.Name == option.Snapshots || o.Name == option.Label {
+	if o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.Group {
 		return o.Default
 	}
 	return "as VOLUME"
@@ -64,7 +68,18 @@ func cloneDefault(o *option.Option) string {
 
 func volumeClone(c *cli.Context, a *client.Client) error {
 	g := groupUse[client.CloneReport]{words: slices.Collect(slices.Chunk(c.Args().Slice(), 2)), show: printClone(c),
-		snapshot: func(r *client.CloneReport) *client.Snapshot { return &r.Snapshot }}
+		snapshot: func(_ int, r *client.CloneReport) *client.Snapshot { return &r.Snapshot }}
+	values, err := readOptions(c, cloneOptions)
+	if err != nil {
+		return err
+	}
+	if strings.HasPrefix(c.Args().First(), groupPrefix) {
+		if g.words, err = groupClonePairs(c, a); err != nil {
+			return err
+		}
+		values = values.With(option.Values{option.Group: c.Args().Get(1)})
+		g.flags = []string{"--group", c.Args().Get(1)}
+	}
 	var requests []client.CloneRequest
 	for _, pair := range g.words {
 		volume, q, err := cloneRequest(c, pair)
@@ -75,10 +90,6 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 			return term.Usagef("volume clone: two clones cannot have the name %s", q.To)
 		}
 		g.volumes, requests = append(g.volumes, volume), append(requests, q)
-	}
-	values, err := readOptions(c, cloneOptions)
-	if err != nil {
-		return err
 	}
 	clone := func(ctx context.Context, a *client.Client, i int, dryRun bool) (client.CloneReport, error) {
 		q := requests[i]
@@ -103,6 +114,26 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 		return clone(ctx, a.ByID(plan.SourceUUID), i, false)
 	}
 	return g.perform(c)
+}
+
+// groupClonePairs turns the arguments group:GROUP@SNAPSHOT and NAME into a pair of arguments for each volume.
+func groupClonePairs(c *cli.Context, a *client.Client) (pairs [][]string, _ error) {
+	source, at, _ := strings.Cut(c.Args().First(), "@")
+	to := c.Args().Get(1)
+	switch {
+	case c.NArg() != 2 || at == "":
+		return nil, term.Usagef("volume clone: want group:GROUP@SNAPSHOT and the NAME of the new group")
+	case c.IsSet(option.Group):
+		return nil, term.Usagef("volume clone: the clones of a group get the group %s, so leave --group out", to)
+	}
+	if err := checkNewGroup(c, a, to); err != nil {
+		return nil, err
+	}
+	volumes, err := volumesOf(c, a, source)
+	for _, volume := range volumes {
+		pairs = append(pairs, []string{volume + "@" + at, nameInCopy(volume, strings.TrimPrefix(source, groupPrefix), to)})
+	}
+	return pairs, err
 }
 
 // cloneRequest reads the arguments VOLUME@SNAPSHOT and NAME.

@@ -189,7 +189,7 @@ func TestNewVolumeHasItsOptions(t *testing.T) {
 	o := startServer(t)
 	must(t, create(newHost(t, o), "data", "size=16MiB", "iops=10", "bandwidth=1MiB", "history=1w", "snapshots=hourly:24, daily:7", "scrub_every=1d12h", "label=db", "follow=OFF"))
 	r, err := o.Admin.Set(t.Context(), "docker.data", client.SetRequest{KeepBytes: 1 << 30})
-	const want = "keep 1GiB, history 7d, snapshots hourly:24,daily:7, scrub_every 36h, follow off, iops 10, bandwidth 1MiB/s, heal_after 1h, tags off, apart off, backup yes, label db"
+	const want = "keep 1GiB, history 7d, snapshots hourly:24,daily:7, group off, scrub_every 36h, follow off, iops 10, bandwidth 1MiB/s, heal_after 1h, tags off, apart off, backup yes, label db"
 	if got := option.OfReport(&r).String(); err != nil || !strings.HasSuffix(got, want) {
 		t.Errorf("got %s, %v; want %s", got, err, want)
 	}
