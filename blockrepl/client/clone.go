@@ -18,6 +18,8 @@ const PartialSuffix = ".partial"
 type CloneRequest struct {
 	At string `json:"at"` // a snapshot or moment; see VolumeSnapshots.Find
 	To string `json:"to"` // required: the new volume's name
+	// SizeBytes, unless it is 0, is the clone's size. It must be at least that of the snapshot, and the rest reads as zeroes.
+	SizeBytes int64 `json:"size_bytes,omitempty"`
 	// AtSeq, unless it is 0, is the sequence number of the snapshot that a dry run has shown. The clone is refused if At
 	// means another state by now.
 	AtSeq uint64 `json:"at_seq,omitempty"`
@@ -91,6 +93,9 @@ type CloneError struct {
 
 // Error names the volume and the reason.
 func (e *CloneError) Error() string {
+	if e.Partial == "" { // the clone has its name, and lacks only its size or some options
+		return e.Err.Error()
+	}
 	if e.Copied {
 		return fmt.Sprintf("all data of the clone is copied, but %s cannot be renamed: %v", e.Partial, e.Err)
 	}

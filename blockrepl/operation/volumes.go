@@ -55,6 +55,13 @@ func (c Volumes) Set(ctx context.Context, volume string, q client.SetRequest) (c
 	return v.Options(), err
 }
 
+// Resize enlarges a volume.
+func (c Volumes) Resize(ctx context.Context, volume string, q client.ResizeRequest) (client.ResizeReport, error) {
+	flags := map[Parameter]bool{DryRun: q.DryRun, IgnoreSpace: q.IgnoreSpace, NoMajority: q.NoMajority}
+	v, err := Call(ctx, c.Host, patchVolume, c.at(volume, flags), client.VolumeResource{SizeBytes: &q.SizeBytes})
+	return *cmp.Or(v.Resized, new(client.ResizeReport)), err
+}
+
 // Rename renames a volume.
 func (c Volumes) Rename(ctx context.Context, volume string, q client.RenameRequest) (client.RenameReport, error) {
 	v, err := Call(ctx, c.Host, patchVolume, c.at(volume, map[Parameter]bool{DryRun: q.DryRun, NoMajority: q.NoMajority}), client.VolumeResource{Name: q.To})

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -61,6 +62,9 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 	if err := r.Snapshot.CheckShown(q.At, q.AtSeq); err != nil {
 		return r, err
 	}
+	if err := checkCloneSize(q.SizeBytes, &r.Snapshot); err != nil {
+		return r, err
+	}
 	if err := s.server.Lifecycle().CheckGroup(ctx, record.VolumeID{}, given.Stored().Settings.Group()); err != nil {
 		return r, err
 	}
@@ -76,6 +80,20 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 		return r, s.findPartial(ctx, &at, &job, &r)
 	}
 	return r, s.newPartial(ctx, v, &q, given, &r)
+}
+
+// checkCloneSize validates the size that a clone of b is to have. 0 is the size of b.
+func checkCloneSize(sizeBytes int64, b *client.Snapshot) error {
+	if sizeBytes == 0 {
+		return nil
+	}
+	if err := volume.CheckSize(sizeBytes); err != nil {
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	if sizeBytes < b.SizeBytes {
+		return fault.Because(client.CauseCannotShrink, fmt.Errorf("%w: the snapshot has %s; a smaller clone would cut off data", replica.ErrRefused, units.Bytes(b.SizeBytes)))
+	}
+	return nil
 }
 
 // mayClone reports whether the sender may read the state of v with that record number. The access check has seen only
@@ -168,7 +186,7 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 		return err
 	}
 	o.Name = r.Partial
-	o.Size = r.Snapshot.SizeBytes
+	o.Size = max(r.Snapshot.SizeBytes, q.SizeBytes)
 	o.NoMajority = q.NoMajority
 	o.Template.Began = clonedFrom(v.UUID(), r.Snapshot.Seq)
 	if q.Local {
@@ -181,6 +199,12 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	}
 	if o, err = s.place(ctx, o, &status.Config.Roster, q); err != nil {
 		return err
+	}
+	if o.Size > r.Snapshot.SizeBytes { // the clone grows after the copy, so find out now whether it will fit
+		if _, err := s.server.PlanVolume(ctx, o, q.IgnoreSpace); err != nil {
+			return err
+		}
+		o.Size = r.Snapshot.SizeBytes
 	}
 	if !q.Local {
 		// The partial volume itself becomes the clone. Its image file gets the clone's name now, because the rename

@@ -4,13 +4,20 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/operation"
 )
 
 // Comes from: POST /v1/volumes/{name}/clones. Does: streams a clone's progress, or starts a job. Goes to: package populate.
+
+// growWait bounds the resize with which a larger clone ends.
+const growWait = time.Minute
 
 // cloneWatch follows a clone, as a value of the context.
 type cloneWatch struct {
@@ -41,6 +48,9 @@ func (s *service) clone(ctx context.Context, in *operation.Input, q client.Clone
 	}
 	watch := ctx.Value(cloneWatchKey{}).(cloneWatch)
 	report, err := s.populate.Clone(ctx, populate.CloneSource{Name: in.Target.Name, ID: in.Target.ID, Server: in.Path["server"]}, q, watch.progress)
+	if err == nil && !q.DryRun && q.SizeBytes > report.Snapshot.SizeBytes {
+		err = s.growClone(ctx, &q)
+	}
 	failed, hasBegun := errors.AsType[*client.CloneError](err)
 	switch {
 	case hasBegun && watch.streams:
@@ -59,6 +69,18 @@ func (s *service) clone(ctx context.Context, in *operation.Input, q client.Clone
 		return client.CloneUpdate{CloneReport: report}, nil
 	}
 	return client.VolumeJob{Done: true, Clone: &report}, nil
+}
+
+// growClone gives a finished clone the size that q asks for.
+func (s *service) growClone(ctx context.Context, q *client.CloneRequest) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), growWait) // even if ctx has ended, because repeating the command would not help
+	defer cancel()
+	_, err := operation.Volumes{Host: s.host}.Resize(ctx, q.To, client.ResizeRequest{SizeBytes: q.SizeBytes, IgnoreSpace: q.IgnoreSpace, NoMajority: q.NoMajority})
+	if err != nil {
+		return &client.CloneError{Err: finding.Errorf("%w: volume %s is complete, but may still have the size of the snapshot: %v; type: %v",
+			replica.ErrIncomplete, q.To, err, finding.Run("volume resize", q.To, units.Exact(q.SizeBytes)))}
+	}
+	return nil
 }
 
 // failureOfClone returns the failure of a clone that has left a partial volume, and therefore was not refused.

@@ -102,6 +102,7 @@ func TestGroupKnowsItsVolumesWhateverHappensToThem(t *testing.T) {
 func TestGroupIsClonedIntoANewGroup(t *testing.T) {
 	atMachine(t, func(o operator) {
 		o.do("volume clone group:vm1@both vm1", term.ExitRefused, "there is a group vm1")
+		o.do("volume clone group:vm1@both vm2 --size 2MiB", term.ExitUsage, "about one volume")
 		o.do("volume clone group:vm1@both vm2 --group x", term.ExitUsage, "leave --group out")
 		o.do("volume clone group:vm1 vm2", term.ExitUsage, "want group:GROUP@SNAPSHOT")
 		o.do("volume clone group:vm1@both vm2", 0, "")

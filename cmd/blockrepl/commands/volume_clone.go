@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/urfave/cli/v2"
 )
 
@@ -26,7 +28,7 @@ func volumeCloneCommand() *cli.Command {
 		Description: `Creates the volume NAME with what VOLUME held at SNAPSHOT, and copies it while VOLUME stays in
 use. Afterwards neither depends on the other. The new volume can be used when the command
 ends. It has the options of VOLUME, except its label, its group and its schedule of snapshots,
-unless flags give others. Its history begins now.
+unless flags give others. Its history begins now. With --size it is larger than the snapshot.
 
 It is on the servers of VOLUME, except any that is draining, full or down and can be replaced.
 Each copies it locally; on XFS, btrfs and thin LVM the two volumes share their blocks. With
@@ -48,9 +50,10 @@ EXAMPLES:
    blockrepl volume clone vol0@monday test --copies 2 --tags ssd
    blockrepl volume clone vol0@-15m test
    blockrepl volume clone db@nightly test-db log@nightly test-log
+   blockrepl volume clone debian@gold vm2-root --size 40GiB
    blockrepl volume clone group:vm1@nightly vm2
 ` + volumeExits,
-		Flags:  withTimeout(adminFlags(append(optionFlags(cloneOptions, cloneDefault), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
+		Flags:  withTimeout(adminFlags(append(optionFlags(cloneOptions, cloneDefault), cloneSizeFlag(), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
 		Action: adminAction(arguments{2, 2 * client.GroupMax, "VOLUME@SNAPSHOT and NAME"}, volumeClone),
 	}
 }
@@ -58,6 +61,10 @@ EXAMPLES:
 // cloneOptions selects the volume options that `volume clone` accepts: all except image. A clone cannot name its image,
 // because the NAME.partial volume that stands in for it during the copy may need an image too.
 var cloneOptions = option.Except(option.Image)
+
+func cloneSizeFlag() cli.Flag {
+	return &cli.StringFlag{Name: "size", Usage: "give the clone this `SIZE`, such as 40GiB (default: that of the snapshot)"}
+}
 
 func cloneDefault(o *option.Option) string {
 	if o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.Group {
@@ -79,6 +86,9 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 		}
 		values = values.With(option.Values{option.Group: c.Args().Get(1)})
 		g.flags = []string{"--group", c.Args().Get(1)}
+	}
+	if c.IsSet("size") && len(g.words) > 1 {
+		return term.Usagef("volume clone: --size is about one volume; clone them as they are, and then use `%v`", finding.Run("volume resize", "VOLUME", "SIZE"))
 	}
 	var requests []client.CloneRequest
 	for _, pair := range g.words {
@@ -148,6 +158,13 @@ func cloneRequest(c *cli.Context, pair []string) (volume string, q client.CloneR
 	q = client.CloneRequest{To: pair[1], IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority")}
 	if q.At, err = localMoment(at); err != nil {
 		return "", q, err
+	}
+	if c.IsSet("size") {
+		size, err := config.ParseSize(c.String("size"))
+		if err := cmp.Or(err, size.CheckVolume()); err != nil {
+			return "", q, term.Usagef("volume clone: --size: %w", err)
+		}
+		q.SizeBytes = int64(size)
 	}
 	if !client.ValidName(q.To + client.PartialSuffix) {
 		return "", q, term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
