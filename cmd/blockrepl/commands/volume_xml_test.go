@@ -44,6 +44,10 @@ func TestManualShowsTheDiskThatTheCommandPrints(t *testing.T) {
 		if disk := o.do("volume xml vol0", 0, ""); !strings.Contains(page, disk) {
 			o.T.Errorf("the manual lacks:\n%s", disk)
 		}
+		o.do("volume create vm1-root 1MiB", 0, "")
+		if disk := o.do("volume xml vm1-root", 0, ""); !strings.Contains(readDoc(o.T, "docs/platforms/libvirt.md"), disk) {
+			o.T.Errorf("the page on libvirt lacks:\n%s", disk)
+		}
 		blockdev := regexp.MustCompile(`driver=nbd[^']+`).FindString(o.do("volume xml vol0 --qemu-args", 0, "driver=nbd"))
 		if !strings.Contains(page, blockdev+"\n") {
 			o.T.Errorf("the manual lacks -blockdev %s", blockdev)
