@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -84,6 +85,8 @@ type Host struct {
 	// JudgeSection returns the servers that a [[volume]] section does not list, and the servers that must answer before
 	// the section creates its volume.
 	JudgeSection func(*Options) (outside, await []record.ServerID)
+	// Group returns the volumes of a group, as the cluster's directory lists them.
+	Group func(name string) []directory.Volume
 	// FetchLimit returns how many volumes may fetch snapshots at a time.
 	FetchLimit func() int
 	// NewTailer, if set, returns the Tailer of a volume that opens with an image.
@@ -93,6 +96,8 @@ type Host struct {
 	Logs atomic.Pointer[datadir.FoundLogs]
 	// Running ends when the server begins to stop. It is for background work that may open or add volumes.
 	Running context.Context
+
+	groupSnapshot atomic.Pointer[GroupSnapshotFunc] // nil until OnGroupSnapshot
 
 	set          atomic.Pointer[volumeSet]    // changed by Links.Exchange only
 	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/fault"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -61,6 +62,12 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 	if err := r.Snapshot.CheckShown(q.At, q.AtSeq); err != nil {
 		return r, err
 	}
+	if err := checkCloneSize(q.SizeBytes, &r.Snapshot); err != nil {
+		return r, err
+	}
+	if err := s.server.Lifecycle().CheckGroup(ctx, record.VolumeID{}, given.Stored().Settings.Group()); err != nil {
+		return r, err
+	}
 	r.HistorySeconds = historyOf(ctx, v, q.HistorySeconds)
 	if err := s.server.Lifecycle().Available(ctx, q.To); err != nil {
 		return r, err
@@ -73,6 +80,20 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 		return r, s.findPartial(ctx, &at, &job, &r)
 	}
 	return r, s.newPartial(ctx, v, &q, given, &r)
+}
+
+// checkCloneSize validates the size that a clone of b is to have. 0 is the size of b.
+func checkCloneSize(sizeBytes int64, b *client.Snapshot) error {
+	if sizeBytes == 0 {
+		return nil
+	}
+	if err := volume.CheckSize(sizeBytes); err != nil {
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	if sizeBytes < b.SizeBytes {
+		return fault.Because(client.CauseCannotShrink, fmt.Errorf("%w: the snapshot has %s; a smaller clone would cut off data", replica.ErrRefused, units.Bytes(b.SizeBytes)))
+	}
+	return nil
 }
 
 // mayClone reports whether the sender may read the state of v with that record number. The access check has seen only
@@ -156,15 +177,16 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 		return err
 	}
 	o := inherited(&status.Config, placesAnew(q))
-	// History and snapshots are set later, or they would retain the copy's writes.
-	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots))); err != nil {
+	// History and snapshots are set later, or they would retain the copy's writes. So is the group, which gets no snapshot
+	// while one of its volumes is being filled.
+	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots, option.Group))); err != nil {
 		return err
 	}
 	if err := s.server.CheckNamed(ctx, o.All()); err != nil {
 		return err
 	}
 	o.Name = r.Partial
-	o.Size = r.Snapshot.SizeBytes
+	o.Size = max(r.Snapshot.SizeBytes, q.SizeBytes)
 	o.NoMajority = q.NoMajority
 	o.Template.Began = clonedFrom(v.UUID(), r.Snapshot.Seq)
 	if q.Local {
@@ -177,6 +199,12 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	}
 	if o, err = s.place(ctx, o, &status.Config.Roster, q); err != nil {
 		return err
+	}
+	if o.Size > r.Snapshot.SizeBytes { // the clone grows after the copy, so find out now whether it will fit
+		if _, err := s.server.PlanVolume(ctx, o, q.IgnoreSpace); err != nil {
+			return err
+		}
+		o.Size = r.Snapshot.SizeBytes
 	}
 	if !q.Local {
 		// The partial volume itself becomes the clone. Its image file gets the clone's name now, because the rename
@@ -198,12 +226,12 @@ func clonedFrom(source record.VolumeID, number uint64) terms.Event {
 	return terms.Event{Cause: terms.Cloned, Origin: terms.Origin{Volume: source, Number: record.Seq(number)}}
 }
 
-// inherited returns the options that a clone takes from its source: all but the source's names and its schedule of
-// snapshots.
+// inherited returns the options that a clone takes from its source: all but the source's names, its group and its
+// schedule of snapshots.
 func inherited(source *wire.State, placedAnew bool) volume.Options {
 	o := volume.Options{OnDegraded: source.ChosenPolicy(), Keep: source.Keep, Shared: source.Shared, Placement: source.Placement}
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, volume.NoHealing)
-	o.Template.Settings = source.Settings.Chosen().Apply(roster.KeySnapshots + "=")
+	o.Template.Settings = source.Settings.Chosen().Apply(roster.KeySnapshots + "= " + roster.KeyGroup + "=")
 	if o.OnDegraded == roster.Majority {
 		o.OnDegraded = 0 // the default, which is majority if there are enough servers
 	}
@@ -223,22 +251,19 @@ func placesAnew(q *client.CloneRequest) bool {
 // than others.
 func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Roster, q *client.CloneRequest) (volume.Options, error) {
 	draining := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Draining }
-	closed := func(id record.ServerID) bool {
-		p := s.server.Healer().Profile(id)
-		return p.Cordoned || p.Maintenance > 0
-	}
+	cordoned := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Cordoned }
 	var err error
 	if len(o.Servers) == 0 {
 		o.Near = !placesAnew(q)
 		if o.Near {
 			o.TakeMembers(source)
-			o.Async = slices.DeleteFunc(slices.DeleteFunc(o.Async, draining), closed)
+			o.Async = slices.DeleteFunc(slices.DeleteFunc(o.Async, draining), cordoned)
 		}
 		var plan volume.Options
 		if plan, err = s.server.PlanVolume(ctx, o, q.IgnoreSpace); err == nil {
 			o.Servers = plan.Servers
 			o.Witnesses = plan.Witnesses
-		} else if !o.Near || slices.ContainsFunc(slices.Concat(o.Servers, o.Witnesses), closed) {
+		} else if !o.Near || slices.ContainsFunc(slices.Concat(o.Servers, o.Witnesses), cordoned) {
 			return o, err
 		}
 		o.Near = false // after an error the source's own servers may still do, as if the operator had named them

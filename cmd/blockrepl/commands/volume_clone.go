@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/urfave/cli/v2"
 )
 
@@ -25,8 +27,8 @@ func volumeCloneCommand() *cli.Command {
 		UsageText: "blockrepl volume clone VOLUME@SNAPSHOT NAME [VOLUME@SNAPSHOT NAME]... [options]",
 		Description: `Creates the volume NAME with what VOLUME held at SNAPSHOT, and copies it while VOLUME stays in
 use. Afterwards neither depends on the other. The new volume can be used when the command
-ends. It has the options of VOLUME, except its label and its schedule of snapshots, unless flags
-give others. Its history begins now.
+ends. It has the options of VOLUME, except its label, its group and its schedule of snapshots,
+unless flags give others. Its history begins now. With --size it is larger than the snapshot.
 
 It is on the servers of VOLUME, except any that is draining, full or down and can be replaced.
 Each copies it locally; on XFS, btrfs and thin LVM the two volumes share their blocks. With
@@ -39,14 +41,19 @@ anything else to NAME is refused.
 Several pairs clone the volumes of a snapshot that one command took of them all. All are checked
 first, and then cloned in turn; --json prints a list. If one fails, the error names the rest.
 
+group:GROUP@SNAPSHOT clones all volumes of a group into the new group NAME. In their names, NAME
+takes the place of a leading GROUP, or else is put in front.
+
 EXAMPLES:
    blockrepl snapshot create vol0@monday && blockrepl volume clone vol0@monday test
    blockrepl volume clone vol0@monday test --servers d,e
    blockrepl volume clone vol0@monday test --copies 2 --tags ssd
    blockrepl volume clone vol0@-15m test
    blockrepl volume clone db@nightly test-db log@nightly test-log
+   blockrepl volume clone debian@gold vm2-root --size 40GiB
+   blockrepl volume clone group:vm1@nightly vm2
 ` + volumeExits,
-		Flags:  withTimeout(adminFlags(append(optionFlags(cloneOptions, cloneDefault), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
+		Flags:  withTimeout(adminFlags(append(optionFlags(cloneOptions, cloneDefault), cloneSizeFlag(), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
 		Action: adminAction(arguments{2, 2 * client.GroupMax, "VOLUME@SNAPSHOT and NAME"}, volumeClone),
 	}
 }
@@ -55,8 +62,12 @@ EXAMPLES:
 // because the NAME.partial volume that stands in for it during the copy may need an image too.
 var cloneOptions = option.Except(option.Image)
 
+func cloneSizeFlag() cli.Flag {
+	return &cli.StringFlag{Name: "size", Usage: "give the clone this `SIZE`, such as 40GiB (default: that of the snapshot)"}
+}
+
 func cloneDefault(o *option.Option) string {
-	if o.Name == option.Snapshots || o.Name == option.Label {
+	if o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.Group {
 		return o.Default
 	}
 	return "as VOLUME"
@@ -64,7 +75,21 @@ func cloneDefault(o *option.Option) string {
 
 func volumeClone(c *cli.Context, a *client.Client) error {
 	g := groupUse[client.CloneReport]{words: slices.Collect(slices.Chunk(c.Args().Slice(), 2)), show: printClone(c),
-		snapshot: func(r *client.CloneReport) *client.Snapshot { return &r.Snapshot }}
+		snapshot: func(_ int, r *client.CloneReport) *client.Snapshot { return &r.Snapshot }}
+	values, err := readOptions(c, cloneOptions)
+	if err != nil {
+		return err
+	}
+	if strings.HasPrefix(c.Args().First(), groupPrefix) {
+		if g.words, err = groupClonePairs(c, a); err != nil {
+			return err
+		}
+		values = values.With(option.Values{option.Group: c.Args().Get(1)})
+		g.flags = []string{"--group", c.Args().Get(1)}
+	}
+	if c.IsSet("size") && len(g.words) > 1 {
+		return term.Usagef("volume clone: --size is about one volume; clone them as they are, and then use `%v`", finding.Run("volume resize", "VOLUME", "SIZE"))
+	}
 	var requests []client.CloneRequest
 	for _, pair := range g.words {
 		volume, q, err := cloneRequest(c, pair)
@@ -75,10 +100,6 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 			return term.Usagef("volume clone: two clones cannot have the name %s", q.To)
 		}
 		g.volumes, requests = append(g.volumes, volume), append(requests, q)
-	}
-	values, err := readOptions(c, cloneOptions)
-	if err != nil {
-		return err
 	}
 	clone := func(ctx context.Context, a *client.Client, i int, dryRun bool) (client.CloneReport, error) {
 		q := requests[i]
@@ -105,6 +126,26 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 	return g.perform(c)
 }
 
+// groupClonePairs turns the arguments group:GROUP@SNAPSHOT and NAME into a pair of arguments for each volume.
+func groupClonePairs(c *cli.Context, a *client.Client) (pairs [][]string, _ error) {
+	source, at, _ := strings.Cut(c.Args().First(), "@")
+	to := c.Args().Get(1)
+	switch {
+	case c.NArg() != 2 || at == "":
+		return nil, term.Usagef("volume clone: want group:GROUP@SNAPSHOT and the NAME of the new group")
+	case c.IsSet(option.Group):
+		return nil, term.Usagef("volume clone: the clones of a group get the group %s, so leave --group out", to)
+	}
+	if err := checkNewGroup(c, a, to); err != nil {
+		return nil, err
+	}
+	volumes, err := volumesOf(c, a, source)
+	for _, volume := range volumes {
+		pairs = append(pairs, []string{volume + "@" + at, nameInCopy(volume, strings.TrimPrefix(source, groupPrefix), to)})
+	}
+	return pairs, err
+}
+
 // cloneRequest reads the arguments VOLUME@SNAPSHOT and NAME.
 func cloneRequest(c *cli.Context, pair []string) (volume string, q client.CloneRequest, err error) {
 	if len(pair) < 2 {
@@ -117,6 +158,13 @@ func cloneRequest(c *cli.Context, pair []string) (volume string, q client.CloneR
 	q = client.CloneRequest{To: pair[1], IgnoreSpace: c.Bool("ignore-space"), NoMajority: c.Bool("no-majority")}
 	if q.At, err = localMoment(at); err != nil {
 		return "", q, err
+	}
+	if c.IsSet("size") {
+		size, err := config.ParseSize(c.String("size"))
+		if err := cmp.Or(err, size.CheckVolume()); err != nil {
+			return "", q, term.Usagef("volume clone: --size: %w", err)
+		}
+		q.SizeBytes = int64(size)
 	}
 	if !client.ValidName(q.To + client.PartialSuffix) {
 		return "", q, term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
