@@ -59,9 +59,10 @@ func (d *Disk) endsWithItsConnection() bool {
 }
 
 // release ends the client's arrival or attachment. An arrival also fences the client, so it outlasts a hang-up that the
-// network may have caused.
+// network or a relay may have caused.
 func (d *Disk) release(ctx context.Context, clean bool) (err error) {
-	if d.isUnattachedWriter() && (clean || d.patient) {
+	comesBackWithItsToken := d.request.Export.Reconnects && d.request.Export.Token != 0 && !d.request.Process
+	if d.isUnattachedWriter() && (clean || d.patient && !comesBackWithItsToken) {
 		err = d.tell(ctx, AskDepart)
 	}
 	trail, layout := d.group.current()

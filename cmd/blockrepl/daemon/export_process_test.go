@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -159,6 +160,32 @@ func TestClientBehindARelayIsBarredByATakeover(t *testing.T) {
 	h.quit(h.mustOpen(h.newProcess(), "vol0?client=vm2&takeover"))
 	if err := h.write(h.newProcess(), export); err == nil || !strings.Contains(err.Error(), "is barred") {
 		t.Errorf("the relay's next child: got %v, want the VM's bar", err)
+	}
+}
+
+// Bug: a relay's hang-up erased what the client behind it had read, so that client overwrote newer data.
+func TestClientBehindARelayKeepsItsView(t *testing.T) {
+	h := startVMHost(t)
+	const first, second = "vol0?client=vm1&reconnects&token=10", "vol0?client=vm1&reconnects&token=20"
+	running := h.mustOpen(h.newProcess(), first)
+	if err := running.do(cmdZero); err != nil {
+		t.Fatal(err)
+	}
+	ctx, hangUp := context.WithCancelCause(t.Context())
+	defer hangUp(nil)
+	d, _, err := h.Open(ctx, &nbd.Client{Addr: "unix:uid=7", PID: h.newProcess(), Since: time.Now()}, second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(d.ReadAt(ctx, make([]byte, 4096), 0), running.do(cmdZero)); err != nil {
+		t.Fatal(err)
+	}
+	hangUp(io.EOF)
+	if err := d.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if h.write(h.newProcess(), second) == nil {
+		t.Error("the second start has written with an outdated view")
 	}
 }
 
