@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
@@ -32,6 +33,8 @@ just before a live migration. The next QEMU that opens the volume at this server
 within a minute is admitted, and its first write shuts the source out.
 
 Under libvirt, the package's hook /etc/libvirt/hooks/qemu.d/blockrepl types the command for you.
+With --libvirt, it refuses a VM that has qcow2 or QEMU's LUKS on a volume of this server, because
+that VM could not write after a live migration. Any other failure then has the status 1.
 
 EXAMPLES:
    blockrepl volume expect vol0
@@ -48,20 +51,26 @@ func volumeExpect(ctx context.Context, c *cli.Context, a *client.Client) (err er
 	if c.Bool("libvirt") == c.Args().Present() {
 		return term.Usagef("volume expect: want either VOLUME or --libvirt")
 	}
-	disks := []client.ExpectRequest{{Volume: c.Args().First()}}
+	disks := []socketDisk{{ExpectRequest: client.ExpectRequest{Volume: c.Args().First()}, isRaw: true}}
 	if c.Bool("libvirt") {
 		if disks, err = writableDisks(io.LimitReader(c.App.Reader, domainBytesMax)); err != nil {
 			return fmt.Errorf("volume expect: read the VM's XML: %w", err)
 		}
 	}
+	if err := refuseFormats(ctx, a, disks); err != nil {
+		return err
+	}
 	reports := []client.ExpectReport{}
-	for _, q := range disks { // a disk of another NBD server must not keep the others from being announced
-		q.DryRun = c.Bool("dry-run")
-		if r, failed := a.Expect(ctx, q); failed != nil {
+	for _, d := range disks { // a disk of another NBD server must not keep the others from being announced
+		d.DryRun = c.Bool("dry-run") || !d.isRaw
+		if r, failed := a.Expect(ctx, d.ExpectRequest); failed != nil {
 			err = errors.Join(err, failed)
 		} else {
 			reports = append(reports, r)
 		}
+	}
+	if err != nil && c.Bool("libvirt") {
+		return &term.Failure{Code: term.ExitError, Err: err}
 	}
 	if err != nil {
 		return err
@@ -71,6 +80,28 @@ func volumeExpect(ctx context.Context, c *cli.Context, a *client.Client) (err er
 			fmt.Fprintf(w, would(c, "server %s expects the next writer of %s for %.0f s\n", "server %s would expect the next writer of %s for %.0f s\n"), r.Server, r.Volume, r.Seconds)
 		}
 	})
+}
+
+// socketDisk is a disk of a VM at an NBD socket.
+type socketDisk struct {
+	client.ExpectRequest
+	isRaw bool
+}
+
+// refuseFormats refuses the migration of a VM that has an image format on a volume of this server. Its target would read
+// the image's header too early, and so could never write.
+func refuseFormats(ctx context.Context, a *client.Client, disks []socketDisk) error {
+	for _, d := range disks {
+		if d.isRaw {
+			continue
+		}
+		d.DryRun = true
+		if _, err := a.Expect(ctx, d.ExpectRequest); err == nil {
+			return &term.Failure{Code: term.ExitRefused, Next: "shut the VM down to move it",
+				Err: fmt.Errorf("volume %s is not a raw disk of this VM, so the VM could not write to it after a live migration", d.Volume)}
+		}
+	}
+	return nil
 }
 
 // libvirtDomain is the part of a VM's definition that names its disks.
@@ -96,33 +127,39 @@ type libvirtDomain struct {
 	} `xml:"commandline>arg"`
 }
 
-// writableDisks returns the raw disks of a libvirt VM that are exports at a unix socket, and are not read-only.
-func writableDisks(definition io.Reader) (disks []client.ExpectRequest, err error) {
+// writableDisks returns the disks of a libvirt VM that are exports at a unix socket, and are not read-only.
+func writableDisks(definition io.Reader) (disks []socketDisk, err error) {
 	var domain libvirtDomain
 	if err := xml.NewDecoder(definition).Decode(&domain); err != nil {
 		return nil, err
 	}
-	add := func(export, socket string) {
+	add := func(export, socket string, isRaw bool) {
 		volume, options, _ := strings.Cut(export, "?")
 		if socket != "" && !asksToRead(options) {
-			disks = append(disks, client.ExpectRequest{Volume: volume, Socket: socket})
+			disks = append(disks, socketDisk{client.ExpectRequest{Volume: volume, Socket: socket}, isRaw})
 		}
 	}
 	for _, d := range domain.Disks {
-		// The target of any other disk reads a header too early, and could never write. Unannounced, it is refused in time.
 		isRaw := cmp.Or(d.Driver.Format, "raw") == "raw" && d.Encryption == nil && d.Source.Encryption == nil
-		if d.Source.Protocol == "nbd" && d.ReadOnly == nil && isRaw {
-			add(d.Source.Name, d.Source.Host.Socket)
+		if d.Source.Protocol == "nbd" && d.ReadOnly == nil {
+			add(d.Source.Name, d.Source.Host.Socket, isRaw)
 		}
 	}
-	for _, argument := range domain.Arguments { // the value of a -blockdev, for a libvirt that drops <reconnect>
+	var blockdevs []map[string]string // the values of -blockdev, for a libvirt that drops <reconnect>
+	for _, argument := range domain.Arguments {
 		blockdev := map[string]string{}
 		for option := range strings.SplitSeq(argument.Value, ",") {
 			key, value, _ := strings.Cut(option, "=")
 			blockdev[key] = value
 		}
-		if blockdev["driver"] == "nbd" && blockdev["read-only"] != "on" {
-			add(blockdev["export"], blockdev["server.path"])
+		blockdevs = append(blockdevs, blockdev)
+	}
+	for _, b := range blockdevs {
+		isFormatAbove := func(o map[string]string) bool {
+			return o["file"] != "" && o["file"] == b["node-name"] && o["driver"] != "raw" && o["driver"] != "throttle"
+		}
+		if b["driver"] == "nbd" && b["read-only"] != "on" {
+			add(b["export"], b["server.path"], !slices.ContainsFunc(blockdevs, isFormatAbove))
 		}
 	}
 	return disks, nil

@@ -27,9 +27,15 @@ func TestOnlyWritableDisksAtASocketAreAnnounced(t *testing.T) {
  </devices><qemu:commandline>
   <qemu:arg value='-blockdev'/><qemu:arg value='driver=nbd,server.type=unix,server.path=/run/b.sock,export=log?client=vm1'/>
   <qemu:arg value='-blockdev'/><qemu:arg value='driver=nbd,server.type=unix,server.path=/run/b.sock,export=iso,read-only=on'/>
+  <qemu:arg value='-blockdev'/><qemu:arg value='driver=nbd,server.type=unix,server.path=/run/b.sock,export=layered,node-name=low'/>
+  <qemu:arg value='-blockdev'/><qemu:arg value='driver=qcow2,file=low,node-name=vdb'/>
  </qemu:commandline></domain>`
 	got, err := writableDisks(strings.NewReader(domain))
-	want := []client.ExpectRequest{{Volume: "root", Socket: "/run/a.sock"}, {Volume: "data", Socket: "/run/a.sock"}, {Volume: "log", Socket: "/run/b.sock"}}
+	disk := func(volume, socket string, isRaw bool) socketDisk {
+		return socketDisk{client.ExpectRequest{Volume: volume, Socket: "/run/" + socket + ".sock"}, isRaw}
+	}
+	want := []socketDisk{disk("root", "a", true), disk("data", "a", true), disk("image", "a", false), disk("luks", "a", false),
+		disk("log", "b", true), disk("layered", "b", false)}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %v, %v; want %v", got, err, want)
 	}

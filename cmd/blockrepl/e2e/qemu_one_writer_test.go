@@ -50,19 +50,26 @@ func TestSecondStartNeverOverwritesTheRunningVM(t *testing.T) {
 // runHook calls libvirt's hook as on the target of a migration. The VM has the export at s, and a disk of another server.
 func runHook(t *testing.T, s *server, export string) {
 	t.Helper()
+	if out, err := callHook(t, s, export, "raw"); err != nil || out != "" {
+		t.Fatalf("the hook must succeed in silence: got %v, %q", err, out)
+	}
+}
+
+// callHook is runHook for an export with the given image format. It returns the hook's output.
+func callHook(t *testing.T, s *server, export, format string) (string, error) {
+	t.Helper()
 	bin := t.TempDir()
 	if err := os.Symlink(program, filepath.Join(bin, "blockrepl")); err != nil {
 		t.Fatal(err)
 	}
-	disk := func(export, socket string) string {
-		return "<disk type='network'><source protocol='nbd' name='" + export + "'><host transport='unix' socket='" + socket + "'/></source></disk>"
+	disk := func(export, socket, format string) string {
+		return "<disk type='network'><driver type='" + format + "'/><source protocol='nbd' name='" + export + "'><host transport='unix' socket='" + socket + "'/></source></disk>"
 	}
 	hook := exec.CommandContext(t.Context(), "../../../deploy/libvirt/hook", "vm1", "migrate", "begin", "-")
 	hook.Env = append(os.Environ(), "PATH="+bin, "BLOCKREPL_ADMIN="+s.admin)
-	hook.Stdin = strings.NewReader("<domain><devices>" + disk("other", "/run/other.sock") + disk(export, client.Addr(s.nbd).Target()) + "</devices></domain>")
-	if out, err := hook.CombinedOutput(); err != nil || len(out) > 0 {
-		t.Fatalf("the hook must succeed in silence: got %v, %q", err, out)
-	}
+	hook.Stdin = strings.NewReader("<domain><devices>" + disk("other", "/run/other.sock", "qcow2") + disk(export, client.Addr(s.nbd).Target(), format) + "</devices></domain>")
+	out, err := hook.CombinedOutput()
+	return string(out), err
 }
 
 // The servers of a test share one host, and so their clients share the default name. Here client= gives each host the
@@ -79,6 +86,9 @@ func TestOnlyAnAnnouncedSuccessorIsAdmitted(t *testing.T) {
 	source := startVM(t, d, on(d)).writes(1)
 	if said := refusalOf(t, e, on(e)); !strings.Contains(said, "qemu-on-d") || !strings.Contains(said, "volume expect") {
 		t.Errorf("got %q, want the holder and the cure", said)
+	}
+	if out, err := callHook(t, e, on(e), "qcow2"); err == nil || !strings.Contains(out, "not a raw disk") {
+		t.Errorf("the hook must refuse a VM with qcow2: got %v, %q", err, out)
 	}
 	migrateTo(e).kill() // a failed migration
 	refusalOf(t, e, on(e))
