@@ -107,7 +107,7 @@ func TestVolumeComesBackFromS3(t *testing.T) {
 		t.Fatalf("restore: %v %+v: %v", err, r, out)
 	}
 	for volume, file := range map[string]string{volumeName: "now", "again": "again"} {
-		tool(t, "nbdcopy", "nbd://"+m.nbd+"/"+volume, filepath.Join(dir, file))
+		tool(t, "nbdcopy", "nbd://"+m.nbd+"/"+volume+"%3Freadonly", filepath.Join(dir, file))
 	}
 	tool(t, "cmp", filepath.Join(dir, "now"), filepath.Join(dir, "again"))
 	c.finish()

@@ -159,7 +159,7 @@ func TestManualExamplesWork(t *testing.T) {
 	}
 	mirror(t, a, section(t, "docs/volumes/import.md", "The disk of a running VM"))
 	for _, name := range []string{"vm1", "vm2", "vm3"} {
-		a.types(t, "qemu-img compare -f raw -F raw disk.raw nbd://127.0.0.1/"+name)
+		a.types(t, "qemu-img compare -f raw -F raw disk.raw nbd://127.0.0.1/"+name+"%3Freadonly")
 	}
 	for _, part := range [][2]string{{"clients", "Names of exports"}, {"servers/damage", "Scrubs"}, {"watch/monitoring", "Events"}, {"servers/maintenance", "Long maintenance"}, {"security/tls", "Renew"}} {
 		text, _, _ := strings.Cut(section(t, "docs/"+part[0]+".md", part[1]), "\n### ")

@@ -98,7 +98,7 @@ func TestBackupsAndClonesOfSnapshots(t *testing.T) {
 	if out := m.command("snapshot", "list", "test"); !strings.Contains(out.stdout, "history on") {
 		t.Errorf("the clone of a volume with history has none: %v", out)
 	}
-	tool(t, "nbdcopy", strings.Replace(m.uri(""), volumeName, "test", 1), filepath.Join(dir, "test.img"))
+	tool(t, "nbdcopy", strings.Replace(m.uri("readonly"), volumeName, "test", 1), filepath.Join(dir, "test.img"))
 	tool(t, "cmp", monday, filepath.Join(dir, "test.img"))
 	c.finish()
 }
