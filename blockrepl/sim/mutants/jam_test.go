@@ -15,7 +15,7 @@ var jams = area{"blockrepl", []mutation{
 		{"return !r.master.linkWait.waits", "return true"},
 	}},
 	{"count a queued record against its slave", test("replica.TestScripts/rule15_window"), edits{
-		{"		p.progressAt = r.now\n		p.stalledSince = 0\n	case r.role()", "	case r.role()"},
+		{"		p.progressAt = r.now\n		p.stalledSince = 0\n		p.probation.Excuse", "		p.probation.Excuse"},
 	}},
 	{"excuse a hung disk by queued records", test("replica.TestScripts/rule15_window"), edits{
 		{"if len(r.storing) == 0 && r.hungSince == 0 && !r.slave.full {", "if true {"},
