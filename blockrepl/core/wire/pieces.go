@@ -34,7 +34,8 @@ func (w *Writer) AddPiece(p *Pieces, n int) {
 		part := p.rest[0][:min(n, len(p.rest[0]))]
 		w.bufs = append(w.bufs, part)
 		n -= len(part)
-		if p.rest[0] = p.rest[0][len(part):]; len(p.rest[0]) == 0 {
+		p.rest[0] = p.rest[0][len(part):]
+		if len(p.rest[0]) == 0 {
 			p.rest = p.rest[1:]
 		}
 	}
