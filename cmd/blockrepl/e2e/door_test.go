@@ -211,7 +211,7 @@ func TestDoorOffersTheSameFeaturesAsACopy(t *testing.T) {
 		}
 	}
 	for _, option := range []string{"--map", "--map=qemu:dirty-bitmap:monday"} {
-		if got, want := tool(t, "nbdinfo", option, uri(volumeName)), tool(t, "nbdinfo", option, m.uri("")); got != want {
+		if got, want := tool(t, "nbdinfo", option, uri(volumeName+"%3Freadonly")), tool(t, "nbdinfo", option, m.uri("readonly")); got != want {
 			t.Errorf("nbdinfo %s: got\n%swant\n%s", option, got, want)
 		}
 	}

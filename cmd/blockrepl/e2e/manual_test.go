@@ -187,6 +187,7 @@ func TestManualExamplesWork(t *testing.T) {
 	}
 	a.types(t, shutdown[1][0])
 	a.runs(t, page(t, "docs/backup/archive.md"))
+	a.types(t, "blockrepl snapshot create group:vm1@sunday && blockrepl backup wait vol0 && blockrepl backup wait vol1")
 	a.runs(t, page(t, "docs/backup/restore.md"))
 	a.types(t, "qemu-img compare -f raw -F raw nbd://127.0.0.1/restored 'nbd://127.0.0.1/vol0%3Fat=tuesday'")
 }
