@@ -51,13 +51,13 @@ func (r *Replica) linksAdmit(rec *record.Record) bool {
 	return !r.master.linkWait.waits
 }
 
-// awaitedLinks returns the servers to which a record is sent at once, and for which it waits. The slice is valid until the
-// next call.
+// awaitedLinks returns the servers in whose links a write needs room: those for which it waits, and those that are about to
+// return, because behind a full link they would never catch up. The slice is valid until the next call.
 func (r *Replica) awaitedLinks() []record.ServerID {
 	w := &r.master.linkWait
 	w.servers = w.servers[:0]
 	for _, p := range r.peers {
-		if p.joined && r.writesWaitFor(p.id) {
+		if p.joined && (r.writesWaitFor(p.id) || p.probation.IsWelcome()) {
 			w.servers = append(w.servers, p.id)
 		}
 	}

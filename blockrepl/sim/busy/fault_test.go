@@ -126,13 +126,15 @@ func TestSlowOrHungPeerHoldsOnlyItsOwnVolumes(t *testing.T) {
 				l := load{copies: "abc", at: c.at, size: 128 * kib, depth: 4, policy: "suspend"}
 				s.addGuests(16, l)
 				free := s.addGuests(2, load{copies: "abd", at: c.at, size: 64 * kib, depth: 2})
+				quiet := s.addGuests(1, load{copies: "abd", at: c.at, size: 4 * kib, depth: 1, rest: 300 * time.Millisecond})[0]
 				s.settle()
 				s.setRates(rate)
 				c.harm(s.host("c"))
 				start(s.guests...)
 				time.Sleep(10 * time.Second)
+				free = append(free, quiet)
 				s.stop(free...)
-				s.wantPrompt("a volume without a copy on c", takes(l.size*l.trips(), rate), free...)
+				s.wantPrompt("a quiet volume without a copy on c", takes(l.size*l.trips(), rate), quiet)
 				s.wantThroughput("the volumes without a copy on c", rate/2/2, free...)
 				for _, v := range s.views() {
 					isFree := slices.ContainsFunc(free, func(g *guest) bool { return g.volume == v.Name })
@@ -220,6 +222,11 @@ func TestReturningSlaveGetsInSyncOnFullLinks(t *testing.T) {
 		t.Logf("c was in sync again after %v", time.Since(s.began))
 		if again := s.logged(replica.NoteWithout); len(again) > 0 {
 			t.Errorf("%d volumes have lost a copy again, the first: %s", len(again), again[0])
+		}
+		_, slowest := progress(s.guests...)
+		t.Logf("the slowest write took %v", slowest)
+		if moves := s.logged("client continues"); len(moves) > 0 {
+			t.Errorf("a client has lost its connection: %s", moves[0])
 		}
 		s.setRates(0)
 		s.stop(s.guests...)

@@ -152,13 +152,16 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 	return failed
 }
 
-// Excuse restarts the timing of a record that still waits for a full link. That does not hold for a server that the operator
-// has excluded, because its link may be the reason.
+// Excuse restarts the timing of a record that still waits for a full link, once writes wait for the server. Before that, the
+// timing bounds the backlog that they will have to wait for.
 func (a *Account) Excuse(now time.Duration) {
-	if !a.KeptOut {
+	if a.At == Awaited {
 		a.timedSince = now
 	}
 }
+
+// IsWelcome reports whether the server is on probation, and has no penalty.
+func (a *Account) IsWelcome() bool { return a.At == OnProbation && a.term == 0 && !a.KeptOut }
 
 // begin starts or restarts the probation.
 func (a *Account) begin(s *Seen) {
