@@ -2,7 +2,6 @@ package replica
 
 import (
 	"cmp"
-	"math"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -51,7 +50,7 @@ func (r *Replica) Begin(conn uint64) record.Seq {
 func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
 	clientMap := &r.clientMaps.Numbered
 	by, lost := clientMap.TakenFrom(a.tenure(), r.hard.State.Shared)
-	newest := clientMap.Token(a.identity)
+	standIn := clientMap.StandInToken(a.identity)
 	switch {
 	case lost && by.Identity != a.identity && !clientMap.HasAttached(a.tenure()) && !a.takeover:
 		// The client never had the volume. It gets an error, like any other second writer.
@@ -60,8 +59,8 @@ func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
 	case lost:
 		r.endAttachment(a, health.Fact(health.WhyNewerClient))
 		return false
-	case a.token == 0 && a.takeover && newest != 0 && newest != math.MaxUint64:
-		m.Token = newest + 1 // A new token tells this client from the displaced client of the same identity.
+	case a.token == 0 && standIn != 0 && (a.takeover || !clientMap.IsBarred(a.identity)):
+		m.Token = standIn
 		m.Tokenless = true
 	case !clientMap.Guarded(a.tenure()):
 		return true

@@ -105,3 +105,35 @@ func TestRepeatedTokenCannotTakeTheVolumeBack(t *testing.T) {
 		t.Error("a new token cannot attach")
 	}
 }
+
+func TestNamesakeWithoutATokenShutsTheEarlierClientOut(t *testing.T) {
+	for name, between := range map[string]func(*cluster, *node){
+		"the holder":                func(*cluster, *node) {},
+		"a client that is shut out": func(c *cluster, a *node) { a.visit(c, "other") },
+	} {
+		c := three(t, roster.Suspend)
+		a := c.node("a")
+		writes := func(conn, token uint64) bool {
+			a.step(Open{Conn: conn, Identity: "vm", Token: token})
+			op := a.write(conn, 0, "vm")
+			c.pass(50 * time.Millisecond)
+			ok, err := a.completed(op)
+			a.step(Gone{Conn: conn})
+			c.pass(50 * time.Millisecond)
+			return ok && err == nil
+		}
+		if !writes(801, tokenStep+5) {
+			t.Fatalf("%s cannot write at first", name)
+		}
+		between(c, a)
+		if !writes(802, 0) || !writes(803, 0) {
+			t.Fatalf("after %s, a client without a token cannot write", name)
+		}
+		if writes(804, tokenStep+5) {
+			t.Errorf("%s has written again", name)
+		}
+		if !writes(805, 2*tokenStep) {
+			t.Errorf("after %s, a new token cannot attach", name)
+		}
+	}
+}

@@ -212,7 +212,7 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	if m.Fence != 0 && r.Rival(m.Identity).Gen >= m.Fence {
 		return wire.CodeOldGeneration, health.Fact(health.WhyNewerClient)
 	}
-	if m.Token == 0 && !m.Takeover && r.IsBarred(m.Identity) { // the client's own server may not know of the bar yet
+	if m.OwnToken() == 0 && !m.Takeover && r.IsBarred(m.Identity) { // the client's own server may not know of the bar yet
 		return wire.CodeHeld, health.Fact(health.WhyClientBarred, health.Name(m.Identity))
 	}
 	if r.hard.State.Shared || m.Takeover {

@@ -53,7 +53,7 @@ var fixedNames = area{"blockrepl", []mutation{
 		{"info.Takeover && !info.Resends", "info.Takeover"},
 	}},
 	{"trust a slave's check of a bar", test("TestMasterRefusesABarredClientOfASlave"), edits{
-		{"m.Token == 0 && !m.Takeover && r.IsBarred(m.Identity)", "false"},
+		{"m.OwnToken() == 0 && !m.Takeover && r.IsBarred(m.Identity)", "false"},
 	}},
 	{"bar nobody at a rollback", test("TestRollbackBarsTheClientsThatItDisconnects"), edits{
 		{"order.Bars = users.Bars()", "order.Bars = nil"},

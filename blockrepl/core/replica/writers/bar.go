@@ -96,7 +96,7 @@ func (e *Entry) detach(m *MarkPayload) {
 func (t *ClientMap) standingAfter(m *MarkPayload) Standing {
 	switch {
 	case isReserved(m.Identity):
-	case m.Token == 0 || m.Tokenless:
+	case m.OwnToken() == 0:
 		return Expected
 	case t.IsBarred(m.Identity):
 		return Barred

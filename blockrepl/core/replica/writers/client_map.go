@@ -107,6 +107,14 @@ type MarkPayload struct {
 	Writes record.Seq `json:"writes,omitempty"`
 }
 
+// OwnToken returns the token that the client of the attach mark m has brought, or 0.
+func (m *MarkPayload) OwnToken() uint64 {
+	if m.Tokenless {
+		return 0
+	}
+	return m.Token
+}
+
 // Displaces reports whether the attach mark m, sent through the given server, takes the volume away from a different
 // client, holder. Clients may share a name, as unnamed ones on one host do. In that case only m.Takeover tells another
 // client from a reconnect.

@@ -1,6 +1,10 @@
 package writers
 
-import "github.com/blockrepl/blockrepl/journal/record"
+import (
+	"math"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
 
 // A client that reconnects resends its unanswered writes. That is safe only if no other client has attached since the
 // client began, not even one that has left again. The client map shows this without an extra field, because it keeps
@@ -52,4 +56,15 @@ func (t *ClientMap) Start(c Tenure, shared bool) record.Seq {
 func (t *ClientMap) HasAttached(c Tenure) bool {
 	e := t.entry(c.Identity)
 	return e != nil && c.owns(*e)
+}
+
+// StandInToken returns the token for the attach mark of a client that has none, or 0 if its name has never had one. Without it,
+// an earlier client of that name would take the attachment for its own, and write again.
+func (t *ClientMap) StandInToken(identity string) uint64 {
+	for token := t.Token(identity); token != 0 && token != math.MaxUint64; token++ {
+		if _, isTaken := t.ArrivalOf(identity, token+1); !isTaken {
+			return token + 1
+		}
+	}
+	return 0
 }

@@ -18,7 +18,7 @@ func (t *ClientMap) passWrites(seq record.Seq) {
 // HasOutdatedView reports whether another client has written since the client of the attach mark m began to read. last is
 // the journal's last record number.
 func (t *ClientMap) HasOutdatedView(m *MarkPayload, last record.Seq) bool {
-	if m.Takeover || m.Token == 0 || m.Token == t.Token(m.Identity) { // with that token it has attached, so the writes are its own
+	if m.Takeover || m.OwnToken() == 0 || m.Token == t.Rival(m.Identity, true).OwnToken() { // it has attached, so the writes are its own
 		return false
 	}
 	now := *t
