@@ -20,27 +20,34 @@ func (d *Disk) isUnattachedWriter() bool {
 	return r.Reconnects() && !r.Export.ReadOnly && !r.Handshake.IsZero() && !d.group.hasAttached()
 }
 
-// announce starts to announce the client's arrival, and retries until the client attaches or leaves. The channel is
-// closed after the first attempt.
-func (d *Disk) announce() <-chan struct{} {
-	tried := make(chan struct{})
+// announcement is the progress of one announce.
+type announcement struct {
+	tried chan struct{} // closed after the first attempt
+	done  chan struct{} // closed once the arrival is committed, or needless
+}
+
+// announce starts to announce the client's arrival, and retries until the client attaches or leaves.
+func (d *Disk) announce() announcement {
+	a := announcement{tried: make(chan struct{}), done: make(chan struct{})}
 	attempt := func() (done bool) { return !d.isUnattachedWriter() || d.tell(d.ctx, AskArrive) == nil }
 	d.wg.Go(func() {
 		done := attempt()
-		close(tried)
+		close(a.tried)
 		for pause := pauseMin; !done && clock.Sleep(d.ctx, pause); pause = backoff.Between(pauseMin, announcePauseMax).Next(pause) {
 			done = attempt()
 		}
+		if done {
+			close(a.done)
+		}
 	})
-	return tried
+	return a
 }
 
-// arrive announces a new client, or its view, before the client reads. It waits only briefly, because a client must be
-// able to read a volume that cannot commit.
+// arrive announces a new client before it reads. It waits only briefly, because QEMU does not repeat its first opening.
 func (d *Disk) arrive() {
 	if d.isUnattachedWriter() {
 		select {
-		case <-d.announce():
+		case <-d.announce().tried:
 		case <-time.After(d.door.cfg.PeerTimeout / 4):
 		}
 	}

@@ -42,6 +42,7 @@ type Disk struct {
 	openedAt          record.Seq             // the volume's position at the client's handshake; 0 after a restart of this server
 	leaves            atomic.Bool            // the client is disconnecting cleanly
 	lacksView         atomic.Bool            // the next read of data notes the client's view (rule D12)
+	announceView      func() announcement    // announces the view once, however many reads wait for that
 	outlived          atomic.Bool            // the client has ended a later connection of the group, so it may have abandoned this one
 	former            []record.ServerID      // the members at which an upstream has broken; owned by the goroutine run
 

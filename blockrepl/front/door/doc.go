@@ -53,7 +53,8 @@
 //   - D11. Of a door's clients that share a default name, only one writes. That covers all clients on the door's host,
 //     because their default name ends in the server's id. On a shared volume, a process of rule D10 has a name of its own.
 //   - D12. The first request to attach of a client with a token and an arrival names the commit number at the client's
-//     first read past the first sector. It fails if another client has written since.
+//     first read past the first sector. It fails if another client has written since. That read waits until the number
+//     is committed with the arrival.
 //   - D13. After `volume expect`, the next process of rule D10 that opens the volume arrives as a successor before it is
 //     served. It may then follow a holder of any name, and rule D11 does not apply to it.
 //

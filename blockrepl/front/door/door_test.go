@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -36,6 +37,7 @@ type world struct {
 	located  *Layout                   // the answer of Locate, if it differs from layout
 	removed  bool
 	slow     bool // writes never complete, although reads would
+	isFull   bool // no arrival is committed
 	onAttach func()
 	reject   error         // returned by Attach
 	lose     int           // attach requests whose answers are lost
@@ -46,6 +48,8 @@ type world struct {
 	rivals   atomic.Uint64 // records of other attachments
 	resumed  atomic.Bool   // the last Connect carried a trail
 	calls    []string
+
+	handshake writers.Handshake // of every connection
 }
 
 func inWorld(t *testing.T, self record.ServerID, f func(*testing.T, *world)) {
@@ -113,14 +117,19 @@ func (m *fakeMember) Connect(ctx context.Context, r *Request, _ Client) (Upstrea
 		return nil, Opened{}, refusal
 	}
 	layout, _ := m.Layout(ctx)
-	return m, Opened{Layout: layout}, ctx.Err()
+	return m, Opened{Layout: layout, Handshake: m.handshake}, ctx.Err()
 }
 
-func (m *fakeMember) Query(_ context.Context, r *Request, q Question) (Answer, error) {
+func (m *fakeMember) Query(_ context.Context, r *Request, q Question) (_ Answer, err error) {
+	m.locked(func() {
+		if q == AskArrive && m.isFull {
+			err = nbd.ErrHang
+		}
+	})
 	if q == AskHurry {
 		m.locked(func() { m.calls = append(m.calls, m.id.String()+" hurry") })
 	}
-	return Answer{Contexts: []string{r.Identity, r.TLSName}}, nil
+	return Answer{Contexts: []string{r.Identity, r.TLSName}}, err
 }
 
 func (m *fakeMember) Attach(_ context.Context, t volume.Trail) (_ record.Seq, err error) {
@@ -211,6 +220,33 @@ func TestDiskLeavesAFrozenMemberButNotASlowOne(t *testing.T) {
 			w.expect(time.Minute, "a attach")
 		})
 	}
+}
+
+func TestWriterGetsNoDataBeforeItsViewIsCommitted(t *testing.T) {
+	inWorld(t, idA, func(t *testing.T, w *world) {
+		w.isFull, w.handshake, w.disk = true, writers.Handshake{Time: 1}, make(chan struct{})
+		close(w.disk)
+		r := Request{Identity: "vm"}
+		r.Export.Reconnects, r.Export.Token = true, 5
+		d, _, err := w.door.Open(t.Context(), r, new(fakeClient), Options{Layout: w.layout, Patient: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer d.Close()
+		if err := d.ReadAt(t.Context(), make([]byte, probedBytes), 0); err != nil {
+			t.Fatal(err)
+		}
+		read := make(chan error, 1)
+		go func() { read <- d.ReadAt(t.Context(), make([]byte, 1), probedBytes) }()
+		time.Sleep(time.Minute)
+		if len(read) != 0 {
+			t.Error("the client has got data, and its next connection would get a new view")
+		}
+		w.locked(func() { w.isFull = false })
+		if err := <-read; err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestWriteIsDroppedIfClientLeavesDuringAttach(t *testing.T) {

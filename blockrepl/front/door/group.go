@@ -139,16 +139,14 @@ func (g *group) advance(at epochs.Point) {
 	}
 }
 
-// noteView stores the client's view, and reports whether it is the first. Of concurrent reads, the earliest counts.
-func (g *group) noteView(at epochs.Point) (first bool) {
+// noteView stores the client's view. Of concurrent reads, the earliest counts.
+func (g *group) noteView(at epochs.Point) {
 	g.advance(at) // the number means nothing at a member with another history
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	first = g.trail.View == 0
-	if first || at.Seq < g.trail.View {
+	if g.trail.View == 0 || at.Seq < g.trail.View {
 		g.trail.View = at.Seq
 	}
-	return first
 }
 
 func (g *group) setLayout(l Layout) {
