@@ -27,14 +27,17 @@ func volumeExpectCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "expect",
 		Usage:     "announce that a VM migrates to this host",
-		UsageText: "blockrepl volume expect VOLUME|--libvirt [--dry-run] [--admin ADDR]",
+		UsageText: "blockrepl volume expect VOLUME|--libvirt [--if-free] [--dry-run] [--admin ADDR]",
 		Description: `A QEMU is refused while another client holds its volume. Type this command on the target's host
 just before a live migration. The next QEMU that opens the volume at this server's unix socket
 within a minute is admitted, and its first write shuts the source out.
 
+Before a saved VM is restored, add --if-free. That announces only a volume which no client uses.
+The VM then keeps other clients out, even before its first write.
+
 Under libvirt, the package's hook /etc/libvirt/hooks/qemu.d/blockrepl types the command for you.
-With --libvirt, it refuses a VM that has qcow2 or QEMU's LUKS on a volume of this server, because
-that VM could not write after a live migration. Any other failure then has the status 1.
+With --libvirt, it refuses to migrate a VM that has qcow2 or QEMU's LUKS on a volume of this server,
+because that VM could not write afterwards. Any other failure then has the status 1.
 
 EXAMPLES:
    blockrepl volume expect vol0
@@ -42,7 +45,10 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage   3 refused   6 the server does not answer`,
-		Flags:  adminFlags(&cli.BoolFlag{Name: "libvirt", Usage: "announce the writable NBD disks of the VM whose XML is on standard input"}, dryRunFlag()),
+		Flags: adminFlags(
+			&cli.BoolFlag{Name: "libvirt", Usage: "announce the writable NBD disks of the VM whose XML is on standard input"},
+			&cli.BoolFlag{Name: "if-free", Usage: "announce a restored VM, which must not succeed another client"},
+			dryRunFlag()),
 		Action: queryAction(optionalVolume, volumeExpect),
 	}
 }
@@ -57,13 +63,15 @@ func volumeExpect(ctx context.Context, c *cli.Context, a *client.Client) (err er
 			return fmt.Errorf("volume expect: read the VM's XML: %w", err)
 		}
 	}
-	if err := refuseFormats(ctx, a, disks); err != nil {
-		return err
+	if !c.Bool("if-free") {
+		if err := refuseFormats(ctx, a, disks); err != nil {
+			return err
+		}
 	}
 	reports := []client.ExpectReport{}
 	for _, d := range disks { // a disk of another NBD server must not keep the others from being announced
-		d.DryRun = c.Bool("dry-run") || !d.isRaw
-		if r, failed := a.Expect(ctx, d.ExpectRequest); failed != nil {
+		d.DryRun = c.Bool("dry-run")
+		if r, failed := d.announce(ctx, a, c.Bool("if-free")); failed != nil {
 			err = errors.Join(err, failed)
 		} else {
 			reports = append(reports, r)
@@ -86,6 +94,23 @@ func volumeExpect(ctx context.Context, c *cli.Context, a *client.Client) (err er
 type socketDisk struct {
 	client.ExpectRequest
 	isRaw bool
+}
+
+// announce makes the server expect the disk's VM. With ifFree it refuses a volume in use, so that the server refuses the VM.
+func (d socketDisk) announce(ctx context.Context, a *client.Client, ifFree bool) (client.ExpectReport, error) {
+	if !ifFree {
+		d.DryRun = d.DryRun || !d.isRaw // see refuseFormats, whose question may have failed by chance
+		return a.Expect(ctx, d.ExpectRequest)
+	}
+	users, err := a.Release(ctx, d.Volume, client.ReleaseRequest{Disconnect: true, DryRun: true})
+	switch {
+	case err != nil:
+		return client.ExpectReport{}, err
+	case len(users.Clients) > 0:
+		return client.ExpectReport{}, &term.Failure{Code: term.ExitRefused,
+			Err: fmt.Errorf("volume %s is in use by %s", d.Volume, strings.Join(users.Clients, ", "))}
+	}
+	return a.Expect(ctx, d.ExpectRequest)
 }
 
 // refuseFormats refuses the migration of a VM that has an image format on a volume of this server. Its target would read

@@ -50,13 +50,13 @@ func TestSecondStartNeverOverwritesTheRunningVM(t *testing.T) {
 // runHook calls libvirt's hook as on the target of a migration. The VM has the export at s, and a disk of another server.
 func runHook(t *testing.T, s *server, export string) {
 	t.Helper()
-	if out, err := callHook(t, s, export, "raw"); err != nil || out != "" {
+	if out, err := callHook(t, s, "migrate", export, "raw"); err != nil || out != "" {
 		t.Fatalf("the hook must succeed in silence: got %v, %q", err, out)
 	}
 }
 
-// callHook is runHook for an export with the given image format. It returns the hook's output.
-func callHook(t *testing.T, s *server, export, format string) (string, error) {
+// callHook is runHook for the given operation of libvirt, and image format. It returns the hook's output.
+func callHook(t *testing.T, s *server, operation, export, format string) (string, error) {
 	t.Helper()
 	bin := t.TempDir()
 	if err := os.Symlink(program, filepath.Join(bin, "blockrepl")); err != nil {
@@ -65,7 +65,7 @@ func callHook(t *testing.T, s *server, export, format string) (string, error) {
 	disk := func(export, socket, format string) string {
 		return "<disk type='network'><driver type='" + format + "'/><source protocol='nbd' name='" + export + "'><host transport='unix' socket='" + socket + "'/></source></disk>"
 	}
-	hook := exec.CommandContext(t.Context(), "../../../deploy/libvirt/hook", "vm1", "migrate", "begin", "-")
+	hook := exec.CommandContext(t.Context(), "../../../deploy/libvirt/hook", "vm1", operation, "begin", "-")
 	hook.Env = append(os.Environ(), "PATH="+bin, "BLOCKREPL_ADMIN="+s.admin)
 	hook.Stdin = strings.NewReader("<domain><devices>" + disk("other", "/run/other.sock", "qcow2") + disk(export, client.Addr(s.nbd).Target(), format) + "</devices></domain>")
 	out, err := hook.CombinedOutput()
@@ -87,7 +87,7 @@ func TestOnlyAnAnnouncedSuccessorIsAdmitted(t *testing.T) {
 	if said := refusalOf(t, e, on(e)); !strings.Contains(said, "qemu-on-d") || !strings.Contains(said, "volume expect") {
 		t.Errorf("got %q, want the holder and the cure", said)
 	}
-	if out, err := callHook(t, e, on(e), "qcow2"); err == nil || !strings.Contains(out, "not a raw disk") {
+	if out, err := callHook(t, e, "migrate", on(e), "qcow2"); err == nil || !strings.Contains(out, "not a raw disk") {
 		t.Errorf("the hook must refuse a VM with qcow2: got %v, %q", err, out)
 	}
 	migrateTo(e).kill() // a failed migration
@@ -119,6 +119,31 @@ func TestOnlyAnAnnouncedSuccessorIsAdmitted(t *testing.T) {
 	startVM(t, d, volumeName).writes(6)
 	source.isShutOut(d)
 	wantExit(t, d.command("volume", "expect", "none"), 3)
+}
+
+func TestRestoredVMKeepsOthersOutButSucceedsNobody(t *testing.T) {
+	t.Parallel()
+	c := startDoors(t, setup{doors: []string{"d", "e"}})
+	d, e := c.doors[0], c.doors[1]
+	on := func(s *server) string { return volumeName + "?client=qemu-on-" + s.id }
+	prepareRestore := func() {
+		t.Helper()
+		if out, err := callHook(t, e, "restore", on(e), "qcow2"); err != nil || out != "" {
+			t.Fatalf("the hook must succeed in silence: got %v, %q", err, out)
+		}
+	}
+	saved := startVM(t, d, on(d)).writes(1)
+	prepareRestore()
+	refusalOf(t, e, on(e))
+
+	saved.kill()
+	c.awaitUnused(volumeName)
+	prepareRestore()
+	restored := startVM(t, e, on(e)).readsData("1")
+	if said := refusalOf(t, d, on(d)); !strings.Contains(said, "qemu-on-e") {
+		t.Errorf("got %q, want the restored VM as the holder", said)
+	}
+	restored.writes(2)
 }
 
 func TestReleaseFreesTheVolumeOfADeadHost(t *testing.T) {
