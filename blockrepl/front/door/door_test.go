@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -50,6 +51,7 @@ type world struct {
 	calls    []string
 
 	handshake writers.Handshake // of every connection
+	lateA     time.Duration     // how long a takes to accept a connection
 }
 
 func inWorld(t *testing.T, self record.ServerID, f func(*testing.T, *world)) {
@@ -115,6 +117,10 @@ func (m *fakeMember) Connect(ctx context.Context, r *Request, _ Client) (Upstrea
 		<-ctx.Done()
 	} else if refusal != nil {
 		return nil, Opened{}, refusal
+	}
+	var late time.Duration
+	if m.locked(func() { late = m.lateA }); m.id == idA {
+		clock.Sleep(ctx, late)
 	}
 	layout, _ := m.Layout(ctx)
 	return m, Opened{Layout: layout, Handshake: m.handshake}, ctx.Err()
@@ -220,6 +226,19 @@ func TestDiskLeavesAFrozenMemberButNotASlowOne(t *testing.T) {
 			w.expect(time.Minute, "a attach")
 		})
 	}
+}
+
+// When a link's speed drops, the bytes that are already in the network delay a member's answer by seconds.
+func TestDiskStaysWithALateMemberThatIsInSync(t *testing.T) {
+	inWorld(t, idA, func(t *testing.T, w *world) {
+		w.layout.InSync = w.layout.Copies
+		c := w.open(true)
+		w.locked(func() { w.slow, w.lateA = true, 4*time.Second })
+		w.write(c, "one")
+		w.expect(time.Minute, "a attach")
+		w.locked(func() { w.slow, w.frozen[idA] = false, true })
+		w.expect(time.Minute, "b attach", "b one")
+	})
 }
 
 func TestWriterGetsNoDataBeforeItsViewIsCommitted(t *testing.T) {

@@ -12,8 +12,6 @@ const (
 	// grace is how long a search waits for the preferred member after another has answered. When a new master
 	// takes over, all members answer at almost the same moment.
 	grace = 300 * time.Millisecond
-	// busyTimeouts is how long a probe waits for a member that is in sync, in peer timeouts.
-	busyTimeouts = 3
 	// roundTimeout, plus the peer timeout, bounds one search over all members.
 	roundTimeout = 5 * time.Second
 	// pauseMin and pauseMax bound the exponential backoff between searches.

@@ -57,11 +57,10 @@ type search[T any] struct {
 	// within grace. If prefer is nil, the first answer wins.
 	prefer func(first T) record.ServerID
 	// isBusy, if not nil, reports whether the first answer shows that the preferred member is sound. Its answer is then awaited
-	// for busyGrace, or until silent is closed.
-	isBusy    func(first T) bool
-	busyGrace time.Duration
-	silent    <-chan struct{}
-	discard   func(T) // releases an answer that did not win; may be nil
+	// until the search ends, or silent is closed.
+	isBusy  func(first T) bool
+	silent  <-chan struct{}
+	discard func(T) // releases an answer that did not win; may be nil
 }
 
 type attempt[T any] struct {
@@ -121,13 +120,13 @@ func (s search[T]) run(ctx context.Context) (value T, err error) {
 	return value, failed
 }
 
-// await returns the preferred member's answer if it succeeds within grace, and first otherwise.
+// await returns the preferred member's answer if it succeeds in time, and first otherwise.
 func (s search[T]) await(preferred record.ServerID, first attempt[T], results <-chan attempt[T]) attempt[T] {
-	wait := grace
+	late := time.After(grace)
 	if s.isBusy != nil && s.isBusy(first.value) {
-		wait = max(wait, s.busyGrace)
+		late = nil
 	}
-	for late := time.After(wait); ; {
+	for {
 		select {
 		case <-late:
 			return first

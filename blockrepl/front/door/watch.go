@@ -141,9 +141,8 @@ func (d *Disk) probe(l *upstream, members []record.ServerID) record.ServerID {
 		prefer: func(*upstream) record.ServerID { return current },
 		// A member that the others still count as in sync has only a full link to wait for. A move would repeat the client's
 		// writes, and so add to the load.
-		isBusy:    func(other *upstream) bool { return slices.Contains(other.layout.InSync, current) },
-		busyGrace: busyTimeouts * d.door.cfg.PeerTimeout,
-		silent:    d.door.cfg.Peers.Silent(current),
+		isBusy: func(other *upstream) bool { return slices.Contains(other.layout.InSync, current) },
+		silent: d.door.cfg.Peers.Silent(current),
 	}.run(ctx)
 	switch {
 	case err == nil:
