@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/finding"
@@ -45,6 +46,11 @@ func (s *service) cloneHandler() operation.Handler {
 func (s *service) clone(ctx context.Context, in *operation.Input, q client.CloneRequest) (any, error) {
 	if !in.Has(operation.Wait) {
 		return s.startClone(ctx, in, q)
+	}
+	if given := option.Values(q.Options).With(option.Of(&q)); given.Check() == nil { // package populate refuses the others
+		if err := s.checkEntering(ctx, newMember(given.Stored().Settings)); err != nil {
+			return nil, err
+		}
 	}
 	watch := ctx.Value(cloneWatchKey{}).(cloneWatch)
 	report, err := s.populate.Clone(ctx, populate.CloneSource{Name: in.Target.Name, ID: in.Target.ID, Server: in.Path["server"]}, q, watch.progress)

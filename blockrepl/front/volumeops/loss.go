@@ -59,7 +59,7 @@ func (s *service) checkRemoval(ctx context.Context, t operation.Target, q *clien
 	if allFull && (!q.AsPlatform || byPerson) && !strings.HasSuffix(v.Name(), client.PartialSuffix) { // a partial volume holds only a copy
 		return fault.Loss(v.Name() + " for good, with any snapshots and history, because the disks of all its copies are nearly full")
 	}
-	return nil
+	return s.checkLeaving(ctx, v)
 }
 
 // checkNoHold refuses the removal of a volume that has, or may have, a held snapshot. A sender who gives up the absent

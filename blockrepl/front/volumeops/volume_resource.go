@@ -177,6 +177,11 @@ func (s *service) editsOf(ctx context.Context, in *operation.Input, v *volume.Vo
 
 // lossBy names the history and the snapshots that new options delete. It refuses them unless the sender accepts that.
 func (s *service) lossBy(ctx context.Context, in *operation.Input, v *volume.Volume, values option.Values) (string, error) {
+	if strings.HasSuffix(v.Name(), client.PartialSuffix) { // an import or a restore accepts any loss, but means its own volume
+		if err := s.checkEntering(ctx, asMember(v, v.State().Roster.Settings.Apply(values.Stored().Settings))); err != nil {
+			return "", err
+		}
+	}
 	loss, err := s.describeLoss(ctx, v, values)
 	switch {
 	case in.Has(operation.AcceptLoss):
@@ -191,7 +196,8 @@ func (s *service) describeLoss(ctx context.Context, v *volume.Volume, values opt
 	var losses []string
 	was := v.State().Roster.Settings
 	if now := was.Apply(values.Stored().Settings); was.Group() != "" || now.Group() != "" {
-		loss, err := s.groupLoss(ctx, v, was, now)
+		own, others := s.newPlans(asMember(v, was), asMember(v, now))
+		loss, err := s.lossByPlans(ctx, append(own, others...))
 		if err != nil {
 			return "", err
 		}

@@ -35,6 +35,9 @@ func (s *service) create(ctx context.Context, t operation.Target, q client.Creat
 	if err == nil && (!q.DryRun || s.host.Server.Scope(ctx).HasName(name)) {
 		err = s.host.Server.CheckNamed(ctx, o.All())
 	}
+	if err == nil {
+		err = s.checkEntering(ctx, newMember(o.Template.Settings))
+	}
 	o.NoMajority = q.NoMajority
 	if err == nil && q.DryRun {
 		o, err = s.host.Server.PlanVolume(ctx, o, q.IgnoreSpace)
@@ -108,6 +111,12 @@ func (s *service) lastRemoved(ctx context.Context, in *operation.Input, next ope
 }
 
 func (s *service) restore(ctx context.Context, t operation.Target, q client.RestoreRequest) (out client.RestoreReport, err error) {
+	if e, ok := s.host.Server.Lifecycle().Kept(t.Name); ok {
+		removed, _ := s.host.Server.Directory().Metadata().Volume(e.UUID)
+		if err := s.checkEntering(ctx, removed); err != nil {
+			return out, err
+		}
+	}
 	reservation, err := s.host.Server.Storage().ReserveForRestore(ctx, t.Name, q.DryRun)
 	if err != nil {
 		return out, err

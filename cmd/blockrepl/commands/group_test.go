@@ -187,6 +187,49 @@ func TestScheduleSnapshotsAGroupAtOneInstant(t *testing.T) {
 	})
 }
 
+// A volume that came or went changed the schedule of its group, which then deleted snapshots of the others unasked.
+func TestVolumeThatEntersOrLeavesCostsItsGroupNoSnapshot(t *testing.T) {
+	slowBeats := func(o *server.Options) { o.PeerTimeout = 30 * time.Second }
+	servertest.InBubble(t, 3, slowBeats, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		o := operator{Cluster: c}
+		wantKept := func(count int) {
+			t.Helper()
+			time.Sleep(2 * time.Minute)
+			if got := o.do("snapshot list db", 0, ""); strings.Count(got, "hourly.") != count {
+				t.Fatalf("want %d scheduled snapshots, got:\n%s", count, got)
+			}
+		}
+		o.do("volume create db 1MiB --group vm1", 0, "")
+		o.do("volume create short 1MiB --group vm1 --snapshots hourly:1", 0, "")
+		o.do("volume create long 1MiB --group vm1 --snapshots hourly:2", 0, "")
+		o.do("snapshot create db@base", 0, "")
+		time.Sleep(time.Hour)
+		wantKept(2)
+
+		o.do("volume remove long --yes", term.ExitRefused, "which only the schedule of long keeps")
+		o.do("volume remove short --yes", 0, "")
+		o.do("volume remove long --yes", 0, "") // the schedule ends, and its snapshots stay
+		for _, command := range []string{
+			"volume undelete short",
+			"volume create new 1MiB --group vm1 --snapshots hourly:1",
+			"volume clone db@base new --group vm1 --snapshots hourly:1",
+		} {
+			o.do(command, term.ExitRefused, "volume set db snapshots=hourly:1")
+		}
+		o.do("volume create new.partial 1MiB", 0, "") // as an import or a restore does
+		o.do("volume set new.partial group=vm1 snapshots=hourly:1 --accept-loss", term.ExitRefused, "all of group vm1")
+		wantKept(2)
+
+		o.do("volume undelete long", 0, "")
+		o.do("volume undelete short", 0, "")
+		o.settle()
+		o.do("volume remove long --yes --accept-loss", 0, "")
+		wantKept(1)
+	})
+}
+
 func TestOperatorJoinsOnlyTheGroupsOfHerProjects(t *testing.T) {
 	atMachine(t, func(o operator) {
 		o.do("project create shop --volumes shop-*", 0, "")
