@@ -410,3 +410,13 @@ func TestDefaultFileIsUsedOnlyIfNothingElseConfiguresAServer(t *testing.T) {
 		}
 	}
 }
+
+// A section created its volume in a group although servers of 0.7.0 were running.
+func TestSectionCannotNameAGroup(t *testing.T) {
+	cfg := Default()
+	for _, err := range []error{cfg.Parse("[[volume]]\nname = \"vol0\"\nsize = \"1MiB\"\ngroup = \"vm1\"\n"), cfg.readVolumeFlag("vol0 group=vm1")} {
+		if err == nil || !strings.Contains(err.Error(), "volume set VOLUME group=vm1") {
+			t.Errorf("got %v, want a refusal with the command", err)
+		}
+	}
+}

@@ -40,7 +40,9 @@ type Volume struct {
 }
 
 // volumeKeys returns the valid keys of a [[volume]] section.
-func volumeKeys() []string { return append([]string{"name", "size"}, option.Names(option.Any)...) }
+func volumeKeys() []string {
+	return append([]string{"name", "size"}, option.Names(option.Except(option.Group))...)
+}
 
 // errUnknownKey means that a key is not valid in a [[volume]] section.
 var errUnknownKey = errors.New("unknown key")
@@ -61,6 +63,8 @@ func (in *volumeInput) add(key, text string) (err error) {
 		in.size, err = ParseSize(text)
 	case o == nil:
 		err = errUnknownKey
+	case o.Name == option.Group: // a section creates its volume unattended, so nothing could refuse the group then
+		err = fmt.Errorf("a configuration cannot put a volume into a group; when the volume exists, type `blockrepl volume set VOLUME group=%s`", text)
 	case text == "", text == "0" && o.Name == option.Keep: // an empty value and keep = 0 both select the default
 	case strings.EqualFold(text, "unlimited") && (o.Name == option.Snapshots || o.Name == option.Follow):
 		// Read "unlimited" as off, with a warning. Commands reject the word here, but 0.4.0 accepted it, and files
