@@ -36,7 +36,7 @@ fi
 if [ "$prefix" = /usr ] || [ -d "$root/etc/libvirt" ]; then
 	hook=$root/etc/libvirt/hooks/qemu.d/blockrepl
 	install -D -m 755 deploy/libvirt/hook "$hook"
-	sed -i "s,^\tblockrepl ,\t$prefix/bin/blockrepl ," "$hook"
+	sed -i "s,blockrepl volume expect --libvirt,$prefix/bin/&," "$hook"
 fi
 
 share=$root$prefix/share

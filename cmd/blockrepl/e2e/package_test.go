@@ -192,6 +192,10 @@ func TestPackageOperationsKeepData(t *testing.T) {
 	if err != nil || !strings.Contains(string(unit), "\nExecStart=/usr/bin/blockrepl serve ") {
 		t.Errorf("the unit does not start the program of the package: %v\n%s", err, unit)
 	}
+	hook, err := os.ReadFile(r.path("etc/libvirt/hooks/qemu.d/blockrepl"))
+	if err != nil || !strings.Contains(string(hook), "/usr/bin/blockrepl volume expect") {
+		t.Errorf("libvirt's hook does not call the program of the package: %v\n%s", err, hook)
+	}
 
 	c := newCluster(t, setup{data: func(id string) string { return r.path("var/lib/blockrepl/" + id) }})
 	r.mkdir("var/lib/blockrepl")
