@@ -103,7 +103,7 @@ func (l *linkSite) requests() {
 				l.moves(name, size, func() { l.plainCopy(data, server.export("small"), r.kiB, r.depth) })
 			}
 			name := fmt.Sprintf("NBD at a door: %s read, depth %d", r.name, r.depth)
-			l.moves(name, size, func() { l.plainCopy(l.door.export("small"), "null:", r.kiB, r.depth) })
+			l.moves(name, size, func() { l.plainCopy(l.door.readOnly("small"), "null:", r.kiB, r.depth) })
 		}
 		l.moves("NBD at a master: 1 MiB write, depth 16", size, func() { l.plainCopy(data, master.export("small"), 1024, 16) })
 		for _, verb := range []string{"write", "read"} {

@@ -89,7 +89,7 @@ func (r *recoverySite) nbdcopy(prepareMemory func()) float64 {
 		path := subdir(r.dir) + "/plain"
 		defer os.Remove(path)
 		prepareMemory()
-		return timed(func() { r.exec("nbdcopy", "--flush", r.servers[0].export("vol0"), path) })
+		return timed(func() { r.exec("nbdcopy", "--flush", r.servers[0].readOnly("vol0"), path) })
 	}
 	return min(once(), once())
 }

@@ -114,6 +114,12 @@ func (s *server) export(volume string) string {
 	return socketURI(volume+"%3Fclient=bench", strings.TrimPrefix(s.nbd, "unix:"))
 }
 
+// readOnly is export for a client that only reads. Without that option, a client that asks for block status counts as a
+// VM that is about to write.
+func (s *server) readOnly(volume string) string {
+	return socketURI(volume+"%3Freadonly", strings.TrimPrefix(s.nbd, "unix:"))
+}
+
 func socketURI(export, path string) string { return "nbd+unix:///" + export + "?socket=" + path }
 
 const untimed = "--time_based=0 --runtime=0 "
