@@ -185,6 +185,13 @@ shares: deps uml
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestShare.*(NVMe|Unit)' -skip EveryChange
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestShare.*EveryChange'
 
+## libvirt: a guest on two libvirt hosts, through migrations, second starts, a dead host and a rollback (root, Debian 12 on amd64)
+.PHONY: libvirt
+libvirt: build
+	@.ci/deps install libvirt-daemon libvirt-daemon-driver-qemu libvirt-clients qemu-system-x86 qemu-utils systemd iproute2 e2fsprogs jq xz-utils
+	deploy/libvirt/lab-build.sh bin/libvirt
+	deploy/libvirt/lab.sh bin/blockrepl bin/libvirt
+
 ## alerts: Prometheus' own tool reads the alerts and the dashboard's queries (needs apt)
 alerts:
 	.ci/promtool bin/promtool
