@@ -142,6 +142,7 @@ func (t *trial) calm() {
 	t.with(func() {
 		for _, v := range t.ledgers {
 			v.rewrites = true
+			v.user.episode = "" // awaitUsers waits for one that has begun
 		}
 	})
 	if t.unsure {

@@ -49,7 +49,7 @@ func (c *tally) struck(fault, state string) {
 	c.cover[fault][state]++
 }
 
-// missing are the faults that never struck, and reflinkedOld if there were none. Like the methods below, it runs
+// missing are the faults that never struck, and the counts that must not stay 0. Like the methods below, it runs
 // between plans.
 func (c *tally) missing() (names []string) {
 	for _, name := range append(slices.Clone(allFaults), stranded) {
@@ -57,8 +57,10 @@ func (c *tally) missing() (names []string) {
 			names = append(names, name)
 		}
 	}
-	if c.hits[reflinkedOld] == 0 {
-		names = append(names, reflinkedOld)
+	for _, name := range []string{reflinkedOld, secondStartRefused} {
+		if c.hits[name] == 0 {
+			names = append(names, name)
+		}
 	}
 	return names
 }

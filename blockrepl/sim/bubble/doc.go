@@ -51,6 +51,7 @@
 //	split     two masters, until the operator resolves      split_test.go
 //	files     images that lose their path while open        files_test.go
 //	user      the clients, which verify all that they read  user_test.go
+//	vm        second starts, migrations and releases        vm_test.go
 //	ledger    what clients and operator know from replies   ledger_test.go
 //	calm      ends the faults, and waits for health         calm_test.go
 //	advice    the operator who obeys each `next:`           advice_test.go

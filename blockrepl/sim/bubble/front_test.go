@@ -102,13 +102,19 @@ type export struct {
 
 // open connects from a host to an export of p. The connection ends with ctx.
 func open(ctx context.Context, from *port, p *process, name string, patience time.Duration) (*export, error) {
-	return openAfter(ctx, from, p, "", name, patience)
+	return openAfter(ctx, from, p, nil, name, patience)
 }
 
 // openUnder opens an export as `blockrepl attach` does, with its code for tokens, takeovers and refusals.
 func openUnder(ctx context.Context, tenure *client.Tenure, from *port, p *process, name client.ExportName, patience time.Duration) (e *export, err error) {
 	err = tenure.Connect(name, time.Now(), func(probe string, name client.ExportName) (info nbdclient.Export, err error) {
-		if e, err = openAfter(ctx, from, p, probe, name.String(), patience); err != nil {
+		ask := func(h *nbdclient.Handshake) (err error) {
+			if probe != "" {
+				_, err = h.Info(probe)
+			}
+			return err
+		}
+		if e, err = openAfter(ctx, from, p, ask, name.String(), patience); err != nil {
 			return info, err
 		}
 		return e.Export, nil
@@ -116,8 +122,8 @@ func openUnder(ctx context.Context, tenure *client.Tenure, from *port, p *proces
 	return e, err
 }
 
-// openAfter is open, but first queries the export probe unless that is "".
-func openAfter(ctx context.Context, from *port, p *process, probe, name string, patience time.Duration) (*export, error) {
+// openAfter is open, but first takes the steps of negotiate unless that is nil.
+func openAfter(ctx context.Context, from *port, p *process, negotiate func(*nbdclient.Handshake) error, name string, patience time.Duration) (*export, error) {
 	if p == nil {
 		return nil, errOff
 	}
@@ -130,8 +136,8 @@ func openAfter(ctx context.Context, from *port, p *process, probe, name string, 
 	e := &export{raw: raw, p: p, stop: context.AfterFunc(ctx, func() { raw.Close() })}
 	_ = raw.SetDeadline(time.Now().Add(patience)) // a closed connection fails below
 	h, err := nbdclient.Greet(raw)
-	if err == nil && probe != "" {
-		_, err = h.Info(probe)
+	if err == nil && negotiate != nil {
+		err = negotiate(h)
 	}
 	if err == nil {
 		e.Conn, err = h.Go(name)

@@ -217,6 +217,9 @@ func (t *trial) createVolume(s *scene) *order {
 	if s.with == "hourly" {
 		options = "--copies 1 --snapshots hourly:2"
 	}
+	if s.with == "grouped" {
+		options = "--copies 3 --group " + groupName
+	}
 	if s.with == "again" { // a name that is taken
 		name, options = locked(t, func() string { return t.ledgers[len(t.ledgers)-1].name.now[0] }), "--servers "+s.m.name
 	}

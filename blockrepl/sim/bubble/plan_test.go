@@ -48,10 +48,12 @@ type setup struct {
 	congested bool // the links seem to be the limit, so that records take detours, and large ones are compressed harder
 
 	moreNames bool // volumes may also get spareNames
+	grouped   bool // the first volumes form a named group; see order_group_test.go
 
 	writers   bool // several clients share one volume, and the actions are mishaps; see schedule_test.go
 	snapshots bool // of that volume are taken throughout
 	dense     bool // most of its writes do not compress, and its old contents are reflinked
+	twice     bool // its first client is started a second time, again and again
 }
 
 // action is a fault, a command or a wait.
@@ -111,6 +113,8 @@ func (s *setup) fields() *flag.FlagSet {
 	f.BoolVar(&s.fast, "fast", false, "")
 	f.BoolVar(&s.congested, "congested", false, "")
 	f.BoolVar(&s.moreNames, "more-names", false, "")
+	f.BoolVar(&s.grouped, "grouped", false, "")
+	f.BoolVar(&s.twice, "twice", false, "")
 	f.BoolVar(&s.writers, "writers", false, "")
 	f.BoolVar(&s.dense, "dense", false, "")
 	f.BoolVar(&s.snapshots, "snapshots", false, "")

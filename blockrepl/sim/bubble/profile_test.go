@@ -18,7 +18,7 @@ type profile struct {
 }
 
 var profiles = []profile{
-	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair, cutOffMidway, overridden, struckAgain, sharedVolume, lastRoom, lostJournals, troubledMove}},
+	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair, cutOffMidway, overridden, struckAgain, sharedVolume, lastRoom, lostJournals, troubledMove, startedTwice, startedTwice}},
 	{name: "pairs", cluster: everyPair},
 	{name: "writers", quick: undecidedLeast, cluster: contestedVolume},
 	{name: "commands", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create("3", "3") },
@@ -50,6 +50,10 @@ var profiles = []profile{
 		commands: "drain scrub", faults: "rot rot-file doom crash", motifs: []func(*dealer){rotting, rotting, lastGoodCopy}},
 	{name: "groups", quick: 1, cluster: func(d *dealer) { d.size(4, 0, 0).slow().create("3", "3", "3") },
 		commands: "group promote", faults: "crash isolate reset freeze", motifs: []func(*dealer){hitMidway, hitMidway, twoAtOnce}},
+	{name: "vms", quick: 2, cluster: func(d *dealer) { d.size(3+d.IntN(2), d.IntN(2), 0).create("3", d.oneOf("1", "2", "3")) },
+		commands: "promote resize rename snapshot drain", motifs: []func(*dealer){startedTwice}},
+	{name: "machine", quick: 1, cluster: groupedCluster,
+		commands: "promote resize snapshot", faults: "crash stop crash-in blackout freeze isolate reset", motifs: []func(*dealer){byGroup, byGroup, byGroup, startedTwice}},
 	{name: "doors", quick: 1, cluster: func(d *dealer) { d.size(4, 2, 0).create("3", d.oneOf("1", "3"), "3", "3") },
 		commands: "drain", faults: "freeze isolate crash", motifs: []func(*dealer){troubledDoor, troubledDoor, troubledDoor, missedMove}},
 	{name: "refills", quick: 1, cluster: func(d *dealer) { d.large = true; d.size(3, 0, 0).slow().create("3") },

@@ -93,6 +93,7 @@ func (c *contest) without(names ...string) {
 func contestedVolume(d *dealer) {
 	d.setup = setup{seed: d.seed, servers: 1 + min(2, randOf(d.seed, 's').IntN(5)), writers: true, snapshots: randOf(d.seed, 'b').IntN(3) == 0}
 	d.dense = d.snapshots && randOf(d.seed, 'D').IntN(2) == 0
+	d.twice = d.seed%2 == 0
 	d.dealMishaps()
 }
 
@@ -118,7 +119,7 @@ func (w *world) refuse(err error) { w.errorf("a client got an error: %v", err) }
 // playContest is play for these plans.
 func playContest(t *testing.T, p *plan, met *meetings) {
 	c, rng := drawContest(&p.setup)
-	s := &schedule{contest: c, snapshots: p.snapshots, tally: &met.tally}
+	s := &schedule{contest: c, snapshots: p.snapshots, twice: p.twice, tally: &met.tally}
 	inBubble(t, p.seed, p.servers, func(w *world) {
 		w.net.congested.Store(p.congested)
 		s.run(w, rng, p.actions)
@@ -141,6 +142,7 @@ type schedule struct {
 	op        *operator
 	later     sync.WaitGroup
 	snapshots bool            // snapshots are taken
+	twice     bool            // second starts are played, unless the volume is shared or may lose writes
 	taken     []askedSnapshot // the snapshots whose command succeeded
 }
 
@@ -172,6 +174,11 @@ func (s *schedule) run(w *world, rng *rand.Rand, actions []action) {
 		c.readOnly = true
 		clients.Go(func() { c.run(stop, ctx) })
 	}
+	starting, stopStarts := context.WithCancel(ctx)
+	defer stopStarts()
+	if s.twice && !s.shared && !s.careless {
+		clients.Go(func() { s.startAgain(starting) })
+	}
 	stopSnapshots := make(chan struct{})
 	clients.Go(func() { s.takeSnapshots(stopSnapshots) })
 	for _, a := range actions {
@@ -186,6 +193,7 @@ func (s *schedule) run(w *world, rng *rand.Rand, actions []action) {
 	if s.op.careless {
 		s.settle()
 	}
+	stopStarts()
 	close(stop)
 	s.drain(&clients, cancel)
 	acked, reads := w.history.counts()

@@ -29,6 +29,7 @@ const (
 	roaming              // elsewhere, without a token: it times out, and repeats its write at another server
 	leased               // a fence hands the volume to a successor, while the old connection keeps writing
 	habits
+	virtual // a process of QEMU in an episode, with one token for all its connections; see vm_test.go
 )
 
 // user is the only writer of a volume. Each write has a new number, and each read must return the last acknowledged
@@ -39,7 +40,8 @@ type user struct {
 	habit  habit
 	rng    *rand.Rand
 	host   *port
-	token  uint64               // of a leased user
+	name   string               // of a virtual user
+	token  uint64               // of a leased or virtual user
 	tenure *client.Tenure       // of a user with tokens; nil while it is detached
 	left   map[*machine]*export // connections that it has given up, and that are still open
 	last   *machine
@@ -52,6 +54,7 @@ type user struct {
 	resting   bool     // it is detached, and has no write in doubt
 	rounds    int      // of a write and a read
 	takesOver bool     // another writer may hold the volume, until this one has written
+	episode   string   // a key of episodes, which it is asked to play; "": none
 }
 
 func (t *trial) startUser(v *ledger, h habit) {
@@ -99,10 +102,20 @@ func (u *user) run() {
 			u.tenure = nil
 			continue
 		}
-		if e := u.connect(); e != nil {
+		if name := locked(u.t, u.takeEpisode); name != "" {
+			u.lend(name)
+			u.t.with(func() { u.at = nil })
+		} else if e := u.connect(); e != nil {
 			u.attend(e)
 		}
 	}
+}
+
+func (u *user) takeEpisode() (name string) {
+	if u.mayLend() {
+		name, u.episode = u.episode, ""
+	}
+	return name
 }
 
 // connect opens the volume at some server, or returns nil.
@@ -115,7 +128,7 @@ func (u *user) connect() *export {
 	t.with(func() {
 		names := u.v.name.values()
 		want.Volume, version = names[u.rng.IntN(len(names))], u.v.name.version+u.v.state.version
-		if len(names) > 1 || !u.v.state.is(present) {
+		if len(names) > 1 || !u.v.state.is(present) || u.habit == virtual { // the goodbye below would end a process
 			want.ID = u.v.uuid
 		}
 		want.Takeover = u.takesOver
@@ -170,6 +183,8 @@ func (u *user) open(p *process, want client.ExportName) (*export, error) {
 	case leased:
 		u.token++
 		want.Token = u.token
+	case virtual:
+		return u.openAsQEMU(p, want)
 	case tokens:
 		if u.tenure == nil || want.Takeover {
 			u.tenure = client.NewTenure(want.Takeover)
@@ -192,7 +207,7 @@ func (u *user) attend(e *export) {
 		case err != nil:
 			u.giveUp(e, err)
 			return
-		case u.habit != leased || locked(u.t, func() bool { return u.mayQuiesce() || u.pinned != nil }):
+		case u.habit != leased || locked(u.t, func() bool { return u.mayQuiesce() || u.mayLend() || u.pinned != nil }):
 			e.leave()
 			return
 		}
@@ -209,7 +224,7 @@ func (u *user) work(e *export) error {
 	end := time.Now().Add(2*peerTimeout + u.upTo(10*peerTimeout))
 	for u.t.ctx.Err() == nil {
 		stays := locked(u.t, func() bool {
-			return !u.mayQuiesce() && u.pinned == pinned && (pinned == e.p.m || pinned == nil && (u.habit == local || u.habit == roaming || time.Now().Before(end)))
+			return !u.mayQuiesce() && !u.mayLend() && u.pinned == pinned && (pinned == e.p.m || pinned == nil && (u.habit == local || u.habit == roaming || time.Now().Before(end)))
 		})
 		if !stays {
 			break
@@ -347,6 +362,9 @@ func (u *user) giveUp(e *export, err error) {
 	case locked(u.t, func() bool { return exClosedByRollback.when(u.v.mayGoBack) }):
 	case u.habit == local && !e.p.dying.Load() && !e.p.dead() && e.p.ctx.Err() == nil:
 		u.failf("its own server %s has closed the connection: %v", e.p.m.name, err)
+	}
+	if u.habit == virtual { // a hang-up would say that it has left
+		return
 	}
 	if u.habit == local || u.habit != roaming && u.rng.IntN(2) == 0 {
 		e.drop()

@@ -10,7 +10,7 @@ import (
 )
 
 func init() {
-	//fleet:skip volume release: a fleet's clients take their volumes over themselves; TestQuietClients types it
+	//fleet:skip volume release: the action vm sends its request; TestQuietClients types it
 	register("volume", 155, volumeReleaseCommand)
 }
 
