@@ -22,8 +22,8 @@ import (
 // holds the volume, or the volume is a standby.
 //
 // Connect returns ErrAborted if the volume has failed here, this server is excluded because its disk is full or hangs,
-// or the wait exceeds the I/O timeout. It returns an OldTokenError if the client has used a newer token or lost the
-// volume, and a BarredError if the client is barred.
+// the wait exceeds the I/O timeout, or a server that is not current knows of another holder. It returns an OldTokenError
+// if the client has used a newer token or lost the volume, and a BarredError if the client is barred.
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (_ *Conn, err error) {
 	defer func() { v.noteConnect(&info, err) }()
 	c, holder, err := v.connect(ctx, info)
@@ -97,6 +97,9 @@ func (v *Volume) connect(ctx context.Context, info ClientInfo) (_ *Conn, holder 
 		return nil, "", errors.Join(fmt.Errorf("%w: volume %q: %s", ErrAborted, v.Name(), excludedForDiskText), c.Close())
 	}
 	err = c.settle(ctx, holder != "")
+	if err == nil && holder != "" && !c.settled { // the holder may have changed, even to this client
+		err = fmt.Errorf("%w: volume %q: this server is not current, so it cannot tell whether client %q still holds the volume", ErrAborted, v.Name(), holder)
+	}
 	if err == nil && !info.rollback {
 		err = v.rollbackAbort() // a lagging server may have learned of a rollback only in settle
 	}
