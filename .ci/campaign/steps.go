@@ -15,6 +15,7 @@ import (
 const (
 	model    = "blockrepl/sim"
 	bubble   = "blockrepl/sim/bubble"
+	guests   = "blockrepl/sim/guesttest"
 	standby  = "blockrepl/backup/standby"
 	archiver = "blockrepl/backup/uploader"
 	e2e      = "cmd/blockrepl/e2e"
@@ -78,6 +79,8 @@ func gateSteps(packages []string) []step {
 			s := testsOf("csi", pkg)
 			s.name, s.args = "csi", "-test.parallel=3"
 			steps = append(steps, s)
+		case pkg == guests: // its only test is a long one
+			steps = append(steps, testsOf("kernel", pkg, longTests))
 		case pkg != e2e && withKernels.MatchString(pkg):
 			steps = append(steps, testsOf("kernel", pkg))
 		}
