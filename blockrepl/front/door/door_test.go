@@ -50,8 +50,9 @@ type world struct {
 	resumed  atomic.Bool   // the last Connect carried a trail
 	calls    []string
 
-	handshake writers.Handshake // of every connection
-	lateA     time.Duration     // how long a takes to accept a connection
+	handshake  writers.Handshake // of every connection
+	lateA      time.Duration     // how long a takes to accept a connection
+	silenceOfA chan struct{}
 }
 
 func inWorld(t *testing.T, self record.ServerID, f func(*testing.T, *world)) {
@@ -84,7 +85,12 @@ func (w *world) locked(f func()) {
 
 func (w *world) CheckTunnel(record.ServerID) error { return nil }
 
-func (w *world) Silent(record.ServerID) <-chan struct{} { return nil }
+func (w *world) Silent(id record.ServerID) (silence <-chan struct{}) {
+	if id == idA {
+		w.locked(func() { silence = w.silenceOfA })
+	}
+	return silence
+}
 
 func (w *world) DialTunnel(_ context.Context, to record.ServerID) (net.Conn, error) {
 	near, far := net.Pipe()
@@ -239,6 +245,35 @@ func TestDiskStaysWithALateMemberThatIsInSync(t *testing.T) {
 		w.locked(func() { w.slow, w.frozen[idA] = false, true })
 		w.expect(time.Minute, "b attach", "b one")
 	})
+}
+
+func TestDiskLeavesASilentMasterAtOnceOnlyIfItIsReplaced(t *testing.T) {
+	for name, c := range map[string]struct {
+		master      record.ServerID
+		silentFor   time.Duration
+		soon, later []string
+	}{
+		"it is replaced":       {idB, time.Minute, []string{"b attach", "b one"}, nil},
+		"a queue fills":        {idA, time.Second, nil, nil},
+		"the door is cut from": {idA, time.Minute, nil, []string{"b attach", "b one"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, idDoor, func(t *testing.T, w *world) {
+				w.door.cfg.PeerTimeout, w.layout.InSync = 2*time.Second, w.layout.Copies
+				client := w.open(true)
+				w.locked(func() { w.slow = true })
+				w.write(client, "one")
+				w.expect(time.Millisecond, "a attach")
+				w.locked(func() {
+					w.slow, w.layout.Master, w.silenceOfA = false, c.master, make(chan struct{})
+					close(w.silenceOfA)
+				})
+				defer time.AfterFunc(c.silentFor, func() { w.locked(func() { w.silenceOfA = nil }) }).Stop()
+				w.expect(time.Second, c.soon...)
+				w.expect(3*time.Second, c.later...)
+			})
+		})
+	}
 }
 
 func TestWriterGetsNoDataBeforeItsViewIsCommitted(t *testing.T) {

@@ -76,13 +76,14 @@ func (d *Disk) watch() {
 			last = d.updateLastNoWait(last)
 		}
 		l := d.upstream.Load()
-		hostSilent := clock.IsClosed(d.door.cfg.Peers.Silent(l.route.member))
+		silence := d.door.cfg.Peers.Silent(l.route.member)
+		hostSilent := clock.IsClosed(silence)
 		switch stalled, probe := p.observe(time.Now(), d.finished.Load(), d.busy()); {
 		case stalled > d.door.cfg.IOTimeout && !d.patient:
 			d.cancel(fmt.Errorf("a request has waited for %v", stalled.Round(time.Second)))
 		case l.ctx.Err() != nil:
 		case probe || hostSilent && stalled > 0:
-			if to := d.probe(l, d.alternatives(l, hostSilent)); d.finished.Load() == p.finished {
+			if to := d.probe(l, d.alternatives(l, hostSilent), silence); d.finished.Load() == p.finished {
 				d.move(l, to, "does not answer")
 			}
 		case time.Since(refreshed) >= refreshEvery:
@@ -123,13 +124,13 @@ func (d *Disk) refresh(l *upstream) {
 	}
 	d.group.setLayout(layout)
 	if to := layout.betterMember(d.door.cfg.Self, l.route.member); to != l.route.member {
-		d.move(l, d.probe(l, []record.ServerID{to}), "is not the nearest copy")
+		d.move(l, d.probe(l, []record.ServerID{to}, nil), "is not the nearest copy")
 	}
 }
 
 // probe returns one of the given members that can serve reads. It favours the member of upstream l, which may merely be
-// slow. It also returns that member if no member can serve reads.
-func (d *Disk) probe(l *upstream, members []record.ServerID) record.ServerID {
+// slow. It also returns that member if no member can serve reads. silence is closed once that member's host has fallen silent.
+func (d *Disk) probe(l *upstream, members []record.ServerID, silence <-chan struct{}) record.ServerID {
 	current := l.route.member
 	ctx, cancel := d.door.round(l.ctx)
 	defer cancel()
@@ -142,12 +143,14 @@ func (d *Disk) probe(l *upstream, members []record.ServerID) record.ServerID {
 		// A member that the others still count as in sync has only a full link to wait for. A move would repeat the client's
 		// writes, and so add to the load.
 		isBusy: func(other *upstream) bool { return slices.Contains(other.layout.InSync, current) },
-		silent: d.door.cfg.Peers.Silent(current),
+		silent: silence,
 	}.run(ctx)
 	switch {
 	case err == nil:
 		d.discard(found)
-		return found.route.member
+		if !clock.IsClosed(silence) || d.staysSilent(l, &found.layout) {
+			return found.route.member
+		}
 	case superseded(err):
 		l.Abort(err)
 	case l.ctx.Err() == nil: // all copies may have moved while this member was silent
@@ -158,6 +161,17 @@ func (d *Disk) probe(l *upstream, members []record.ServerID) record.ServerID {
 		}
 	}
 	return current
+}
+
+// staysSilent reports whether the member of upstream l is still silent, after another member has answered with that layout.
+// A member answers only after its master has. If that is the silent one, a queue on its way to this door may be filling, so it
+// gets the whole peer timeout.
+func (d *Disk) staysSilent(l *upstream, answered *Layout) bool {
+	isSilent := func() bool { return clock.IsClosed(d.door.cfg.Peers.Silent(l.route.member)) }
+	if answered.Master == l.route.member && isSilent() {
+		clock.Sleep(l.ctx, d.door.cfg.PeerTimeout)
+	}
+	return isSilent()
 }
 
 // move ends the route of upstream l, so that the client's connections fail over, preferably to the member to.
