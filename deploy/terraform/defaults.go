@@ -21,6 +21,9 @@ func (all fields) emptyValues(names ...string) object {
 	return o
 }
 
+// volumeDefaultInputs names the arguments from which volumeDefaults derives a default.
+var volumeDefaultInputs = map[string][]string{"follow": {"servers"}, "heal_after_seconds": {"servers", "image"}}
+
 func volumeDefaults(all fields, config, seen object) object {
 	const day = 24 * 60 * 60
 	o := all.emptyValues("history_seconds", "snapshots", "iops", "bandwidth_bytes", "heal_after_seconds", "tags", "apart", "label", "group")

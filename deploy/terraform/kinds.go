@@ -16,6 +16,7 @@ type kind struct {
 	byUUID                  bool     // the calls reach nothing in another cluster, so what they find is right even if all servers were replaced
 	get, put, patch, delete call
 	defaults                func(all fields, config, seen object) object
+	defaultInputs           map[string][]string // for each default that depends on other arguments, their names
 	// obstacles lists the causes of the refusals that another change of the same plan may remove, as a larger quota does.
 	obstacles []client.Cause
 }
@@ -117,9 +118,14 @@ var volumeFields = fields{
 
 // The uuid of a volume is the name in the path, as in ofVolume.
 var volumes = kind{
-	name: "volume", importID: []string{"name"}, byUUID: true, defaults: volumeDefaults,
-	obstacles: []client.Cause{client.CauseExists, client.CauseOverQuota},
-	fields:    volumeFields,
+	name: "volume", importID: []string{"name"}, byUUID: true, defaults: volumeDefaults, defaultInputs: volumeDefaultInputs,
+	obstacles: []client.Cause{
+		client.CauseExists, client.CauseOverQuota,
+		client.CauseNotFound,  // the plan may take the snapshot from which the volume is made
+		client.CauseForbidden, // the plan may add the name to an operator's project
+		client.CauseInUse,     // the plan may remove the share that forbids a rename, or add the new name to the project
+	},
+	fields: volumeFields,
 	get: typed(volumeNames, func(ctx context.Context, c *client.Client, q request, _ none) (client.VolumeResource, error) {
 		return c.ByID(q.at.text("id")).GetVolume(ctx, cmp.Or(q.at.text("id"), q.at.text("name")))
 	}),

@@ -37,16 +37,22 @@ func (m *managed) ModifyPlan(ctx context.Context, req resource.ModifyPlanRequest
 			resp.Diagnostics.Append(m.failure("remove", err))
 		}
 	case req.State.Raw.IsNull():
-		if req.Config.Raw.IsFullyKnown() && m.cluster.isConfigured() {
+		if m.canCheck(req.Config) {
 			resp.Diagnostics.Append(m.check(ctx, "create", m.put, m.creation(objectOf(req.Plan.Raw)))...)
 		}
 	default:
 		m.planUpdate(ctx, req, resp)
 		q := m.change(state, objectOf(resp.Plan.Raw))
-		if len(q.body) > 0 && len(resp.RequiresReplace) == 0 && resp.Plan.Raw.IsFullyKnown() && !resp.Diagnostics.HasError() {
+		if len(q.body) > 0 && len(resp.RequiresReplace) == 0 && m.canCheck(req.Config) && !resp.Diagnostics.HasError() {
 			resp.Diagnostics.Append(m.check(ctx, "change", m.patch, q)...)
 		}
 	}
+}
+
+// canCheck reports whether a dry run is possible yet. If it is not, the dry run happens during the apply, where Terraform
+// plans each resource again.
+func (m *managed) canCheck(config tfsdk.Config) bool {
+	return config.Raw.IsFullyKnown() && m.cluster.isConfigured()
 }
 
 // planUpdate gives each argument that is left out its default. If it has none, the value stays.
@@ -62,6 +68,11 @@ func (m *managed) planUpdate(ctx context.Context, req resource.ModifyPlanRequest
 	if err := wanted.storeIn(&leftOut); err != nil {
 		resp.Diagnostics.Append(m.failure("plan", err))
 	}
+	isUnknown := func(argument string) bool {
+		var value attr.Value
+		resp.Diagnostics.Append(req.Config.GetAttribute(ctx, path.Root(argument), &value)...)
+		return value != nil && value.IsUnknown()
+	}
 	for name, f := range m.fields {
 		var value, want attr.Value
 		at := path.Root(name)
@@ -70,6 +81,8 @@ func (m *managed) planUpdate(ctx context.Context, req resource.ModifyPlanRequest
 		switch {
 		case resp.Diagnostics.HasError():
 			return
+		case slices.ContainsFunc(m.defaultInputs[name], isUnknown):
+			// The default stays unknown, because Terraform refuses an apply that differs from a planned value.
 		case f.isComputed() && want.IsNull():
 			resp.Diagnostics.Append(resp.Plan.SetAttribute(ctx, at, value)...)
 		case f.role == identity && !want.Equal(value):
