@@ -274,5 +274,5 @@ var neverAccepted = map[string]string{
 	"volume import": "a daemon", "server invite": "a daemon with TLS", "cert renew": "a daemon with TLS",
 	"journal move": "a data directory on disk", "journal remove": "a data directory on disk",
 	"disk drain": "disks", "disk undrain": "disks", "disk discard": "disks", "disk add": "a host", "disk replace": "a host",
-	"web": "a browser", "share serve": "a kernel device",
+	"web": "a browser", "share serve": "a kernel device", "volume expect": "a daemon",
 }

@@ -36,7 +36,7 @@ Before a saved VM is restored, add --if-free. That announces only a volume which
 The VM then keeps other clients out, even before its first write.
 
 Under libvirt, the package's hook /etc/libvirt/hooks/qemu.d/blockrepl types the command for you.
-With --libvirt, it refuses to migrate a VM that has qcow2 or QEMU's LUKS on a volume of this server,
+With --libvirt, it refuses to migrate a VM with qcow2 or QEMU's LUKS on a volume of this server,
 because that VM could not write afterwards. Any other failure then has the status 1.
 
 EXAMPLES:
