@@ -18,6 +18,7 @@ type heartbeatMonitor struct {
 	beaten  atomic.Bool   // a heartbeat has arrived since the last call of beat
 	jammed  atomic.Bool   // a server of the previous release has said that our heartbeats are late
 	every   atomic.Int64  // the period of the peer's heartbeats, as a time.Duration; 0: it has sent none
+	delay   atomic.Int64  // of the newest heartbeat, as a time.Duration, until the link's watcher takes it; see beatSchedule
 
 	// Owned by the caller of beat.
 	seen     uint64        // the value of writes at the last call of beat
@@ -66,8 +67,25 @@ func (p *heartbeatMonitor) isLate(every time.Duration) bool {
 // isStuck is called after beat. It reports whether one write has lasted for the whole period.
 func (p *heartbeatMonitor) isStuck() bool { return p.seen%2 == 1 && p.still > 0 }
 
-// silenceTimeout lengthens the silence timeout of a peer whose links have recently had gaps in their traffic. The caller
-// passes the time in.
+// beatSchedule measures how long the peer's heartbeats wait in the network. A queue there that fills while data flows leaves
+// no gap, but the next burst may fill it at once, and a quiet link then falls silent for as long.
+type beatSchedule struct {
+	due   time.Duration // when the next heartbeat would arrive without a queue; 0: none has arrived yet
+	delay time.Duration // of the last one
+}
+
+// note returns the delay of a heartbeat that has arrived now, and that promises the next one after every. A heartbeat that is
+// later than the last one by silence or more follows an outage, and shows no queue.
+func (s *beatSchedule) note(now, every, silence time.Duration) time.Duration {
+	if delay := max(0, now-s.due); s.due != 0 && delay-s.delay < silence {
+		s.delay = delay
+	}
+	s.due = now + every - s.delay + s.delay/delayFades
+	return s.delay
+}
+
+// silenceTimeout lengthens the silence timeout of a peer whose links have recently had gaps or delays in their traffic.
+// The caller passes the time in.
 type silenceTimeout struct {
 	earned time.Duration
 	until  time.Duration // when the lengthened timeout expires

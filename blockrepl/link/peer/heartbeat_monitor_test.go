@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -31,6 +32,31 @@ func TestPatienceFollowsTheGapsOfALink(t *testing.T) {
 		}
 		if got := p.limit(c.at, every, least); got != c.want {
 			t.Errorf("%s: the limit is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestLateHeartbeatsShowAQueueButNoOutage(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		intervals   []time.Duration
+		least, most time.Duration
+	}{
+		"on time":             {[]time.Duration{125 * ms, 125 * ms}, 0, 0},
+		"a queue fills":       {[]time.Duration{250 * ms, 250 * ms, 250 * ms, 250 * ms}, 450 * ms, 500 * ms},
+		"and drains":          {[]time.Duration{250 * ms, 250 * ms, 0, 0}, 0, 0},
+		"an outage":           {[]time.Duration{time.Second, 125 * ms}, 0, 0},
+		"one skipped, and on": {append([]time.Duration{250 * ms}, slices.Repeat([]time.Duration{125 * ms}, 500)...), 0, ms},
+	} {
+		var s beatSchedule
+		now := time.Hour
+		delay := s.note(now, 125*ms, 500*ms)
+		for _, interval := range c.intervals {
+			now += interval
+			delay = s.note(now, 125*ms, 500*ms)
+		}
+		if delay < c.least || delay > c.most {
+			t.Errorf("%s: got a delay of %v, want %v to %v", name, delay, c.least, c.most)
 		}
 	}
 }

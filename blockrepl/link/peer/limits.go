@@ -99,6 +99,9 @@ const (
 	// outlasts the old master's lease, and ends before the turn of the second candidate for a takeover.
 	unusedAtOnce        = 64
 	headStartSixteenths = 3
+	// delayFades is after how many heartbeats most of a steady delay is forgotten. A heartbeat that the peer has skipped looks
+	// like one, and so does the drift of the clocks.
+	delayFades = 64
 	// A gap in a peer's traffic lengthens its silence timeout for gapKept. A gap that was wrongly reported as silence
 	// does so for alarmKept, which doubles with each further false alarm up to alarmsForgotten.
 	gapKept         = time.Minute

@@ -45,6 +45,7 @@ type Link struct {
 	untold   untold // owned by the watchdog
 
 	heartbeatMonitor heartbeatMonitor
+	beats            beatSchedule // owned by the reader
 	users            users
 	out              outbox
 	window           *window.Window

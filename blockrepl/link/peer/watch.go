@@ -87,10 +87,12 @@ func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration) {
 	})
 }
 
-// onBeat notes the period of the peer's heartbeats.
+// onBeat notes the period and the delay of the peer's heartbeats.
 func (l *Link) onBeat(every int64) {
 	l.heartbeatMonitor.beaten.Store(true)
 	every = min(max(0, every), int64(beatMost))
+	cfg := &l.links.cfg
+	l.heartbeatMonitor.delay.Store(int64(l.beats.note(time.Duration(cfg.Clock()), time.Duration(every), cfg.Silence)))
 	if l.heartbeatMonitor.every.Swap(every) != every {
 		clock.Signal(l.repace)
 	}
@@ -106,6 +108,7 @@ func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
 		return false
 	}
 	p.silenceTimeout.learn(now, gap, every, cfg.Timeout, was)
+	p.silenceTimeout.learn(now, time.Duration(l.heartbeatMonitor.delay.Swap(0)), every, cfg.Timeout, false)
 	limit := p.silenceTimeout.limit(now, every, cfg.Silence)
 	is := l.heartbeatMonitor.quiet >= limit || was && l.heartbeatMonitor.quiet > 0
 	if is == was {

@@ -94,7 +94,7 @@ func (o *oracle) look() {
 		if v.Last == 0 { // `member add` has prepared this server, which does not have the volume yet
 			continue
 		}
-		if v.State == client.StateSuspended && v.Role == "master" { // `status` shows the master's state
+		if v.State == client.StateSuspended {
 			o.found(suspended, who, v.Reason+"; next: "+v.Next)
 		}
 		was, ok := o.before[[2]string{v.server, v.Name}]
