@@ -98,6 +98,12 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	if err := pointintime.CheckRoom(all); err != nil && earlier == nil { // not while a rollback runs, because no snapshot can be removed then
 		return r, fmt.Errorf("%w: the rollback needs a snapshot to undo it, but %w", replica.ErrRefused, err)
 	}
+	keptBytes := r.Bytes // by the snapshot that undoes the rollback
+	if added := v.State().Size - r.To.SizeBytes; added > 0 {
+		r.Extents++
+		r.Bytes += added
+		keptBytes += min(added, v.DataBytes())
+	}
 	undo := undoName(s.server.Wall(), &all)
 	if earlier == nil {
 		grant, err := s.server.Host().Quotas.Grant(ctx, v, volume.QuotaChange{Snapshot: undo, DryRun: q.DryRun})
@@ -106,7 +112,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		}
 		defer grant.End(ctx)
 	}
-	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
+	r.Short = shortOf(all.RoomBytes, status.Config.InSync, keptBytes)
 	disconnect := q.Disconnect
 	users, err := v.AwaitUsers(ctx, disconnect)
 	if err != nil {
@@ -118,7 +124,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	if id, n := least(r.Short); id != "" && !q.IgnoreSpace {
 		return refuse(client.CauseNoSpace, "server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some space on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
-			id, n>>20, v.Name(), r.Bytes>>20)
+			id, n>>20, v.Name(), keptBytes>>20)
 	}
 	if q.DryRun {
 		return r, nil

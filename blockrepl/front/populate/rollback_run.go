@@ -89,9 +89,8 @@ func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, targe
 	// no difference, which catches whatever that client wrote until then. Holes are punched in every pass without a
 	// comparison, so only those of the first pass cause another pass.
 	w := &writer{conn: conn, acceptLoss: b.AcceptLoss}
-	// If a standby has grown since the target state, punch a hole into the added range, because the standby's source
-	// had no data there at that time.
-	if added := conn.Size() - old.SizeBytes; added > 0 && v.Standby().IsStandby() {
+	// A volume cannot shrink. What it has grown by since the target state had no data at that time.
+	if added := conn.Size() - old.SizeBytes; added > 0 {
 		err = cmp.Or(w.submit(ctx, volume.OpHole, old.SizeBytes, added, nil), w.flush())
 	}
 	for first, again := true, true; again && err == nil; first = false {

@@ -95,6 +95,34 @@ func TestRollbackRestoresASnapshotAndCanBeUndone(t *testing.T) {
 	})
 }
 
+func TestRollbackEmptiesWhatTheVolumeHasGrownBy(t *testing.T) {
+	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Volume.Size = 4 << 20
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		c.Snapshot(0, "small")
+		if _, err := resize(c, 0, 8<<20, false); err != nil {
+			t.Fatal(err)
+		}
+		now := make([]byte, 8<<20)
+		copy(now[6<<20:], servertest.Noise(servertest.Seeded(t), 1<<20))
+		cl := c.Connect(0, "db1")
+		cl.Write(6<<20, now[6<<20:7<<20])
+		cl.Leave()
+		cl.Close()
+
+		r, err := rollback(c, 0, `{"to":"small"}`)
+		if err != nil || !r.Done || r.Bytes != 4<<20 {
+			t.Fatalf("got %+v, %v; want a finished rollback of 4 MiB", r, err)
+		}
+		c.WantVolume(make([]byte, 8<<20), 0, 1, 2)
+		if r, err = rollback(c, 0, `{"to":"`+r.Undo+`"}`); err != nil || !r.Done {
+			t.Fatalf("undo: %+v, %v", r, err)
+		}
+		c.WantVolume(now, 0, 1, 2)
+	})
+}
+
 // The master dies in the middle. Nobody is let in to a mixture, and the next master continues.
 func TestRollbackOutlivesTheMaster(t *testing.T) {
 	for range 4 {
