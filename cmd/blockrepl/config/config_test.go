@@ -141,6 +141,7 @@ func TestConfigurationMistakesAreNamed(t *testing.T) {
 		{"timeout without unit", "cluster", "peer_timeout = \"2\"\ncluster", `duration "2": use a number with ms, s, m, h or d, such as "2s", "500ms" or "7d"`},
 		{"timeout that is a number", "cluster", "io_timeout = 60\ncluster", `key "io_timeout": duration "60": use a number with ms`},
 		{"timeout without quotes", "cluster", "peer_timeout = 2s # short\ncluster", `:2: put a number with a unit in quotes, such as "2s"`},
+		{"non-breaking space", "cluster", "log\u00a0= \"json\"\ncluster", ":2: this line has the character U+00A0, which only looks like a space"},
 		{"rate in bits or bytes", "cluster", "copy_rate = \"200Mb\"\ncluster", "it may mean bits or bytes"},
 		{"one address without brackets", `nbd     = [`, `nbd = "127.0.0.1:1" #`, `key "nbd": want a list`},
 		{"size without quotes", `size = "1GiB"`, `size = 1 GiB`, `:16: put a number with a unit in quotes, such as "2s" or "1GiB"`},

@@ -141,8 +141,11 @@ func (c *Config) Parse(text string) error {
 		// when a value does not fit its type.
 		message := perr.Message
 		lines := strings.Split(text, "\n")
-		switch {
-		case unquoted.MatchString(lines[min(max(perr.Position.Line, 1), len(lines))-1]):
+		line := lines[min(max(perr.Position.Line, 1), len(lines))-1]
+		switch space := oddSpace.FindStringSubmatch(line); {
+		case space != nil:
+			message = fmt.Sprintf("this line has the character %U, which only looks like a space; replace it with a space", []rune(space[1])[0])
+		case unquoted.MatchString(line):
 			message = `put a number with a unit in quotes, such as "2s" or "1GiB"`
 		case perr.LastKey != "":
 			message = fmt.Sprintf("key %q: %s", perr.LastKey, message)
@@ -234,9 +237,11 @@ func knownKeys(t reflect.Type, path toml.Key) []string {
 
 var (
 	sectionLine = regexp.MustCompile(`^\s*\[\[?\s*([^\[\]]+?)\s*\]\]?\s*(?:#.*)?$`)
-	unquoted    = regexp.MustCompile(`=\s*[0-9.]+\s*[A-Za-z]+\s*(?:#.*)?$`)
-	otherType   = regexp.MustCompile(`^toml: line (\d+) \(last key "(.+)"\): incompatible types: .* destination has type (\S+)$`)
-	keyLine     = regexp.MustCompile(`^\s*([A-Za-z0-9_."'-]+)\s*=`)
+	// oddSpace finds a non-breaking or an invisible space outside of strings and comments. Text from web pages has them.
+	oddSpace  = regexp.MustCompile(`^(?:[^"'#]|"[^"]*"|'[^']*')*?([\x{A0}\x{2000}-\x{200B}\x{202F}\x{3000}])`)
+	unquoted  = regexp.MustCompile(`=\s*[0-9.]+\s*[A-Za-z]+\s*(?:#.*)?$`)
+	otherType = regexp.MustCompile(`^toml: line (\d+) \(last key "(.+)"\): incompatible types: .* destination has type (\S+)$`)
+	keyLine   = regexp.MustCompile(`^\s*([A-Za-z0-9_."'-]+)\s*=`)
 )
 
 // lineOf returns a key's 1-based line, which the decoder does not report, or 0 if it is not found. Keys in
