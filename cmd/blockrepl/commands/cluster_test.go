@@ -70,6 +70,18 @@ func (o operator) try(line string) (int, string) {
 // settle lets virtual time pass.
 func (o operator) settle() { time.Sleep(20 * time.Second) }
 
+func TestSnapshotExpiresAtADate(t *testing.T) {
+	atCluster(t, func(o operator) {
+		end := time.Now().Add(time.Hour)
+		o.do("snapshot create vol0@dated --expire "+end.Format(time.RFC3339), 0, "is taken")
+		o.do("snapshot create vol0@late --expire 1999-12-31", term.ExitUsage, "has passed")
+		time.Sleep(time.Until(end) - time.Minute)
+		o.do("snapshot list", 0, "vol0@dated")
+		time.Sleep(5 * time.Minute)
+		o.do("snapshot create vol0@dated", 0, "is taken")
+	})
+}
+
 func TestSnapshotsAreWrittenVolumeAtName(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.do("volume create release 1MiB", 0, "release is there")

@@ -2,10 +2,12 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/term"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -46,7 +48,7 @@ EXAMPLES:
    blockrepl snapshot create group:vm1@nightly
 ` + volumeExits,
 		Flags: adminFlags(
-			&cli.StringFlag{Name: "expire", Usage: "remove it after `TIME`, such as 12h or 7d (default: never)"},
+			&cli.StringFlag{Name: "expire", Usage: "remove it after a `TIME` such as 12h or 7d, or at a date such as 2027-02-01 (default: never)"},
 			&cli.BoolFlag{Name: "hold", Usage: "keep it until it is released"},
 			dryRunFlag(),
 		),
@@ -155,11 +157,25 @@ func commandName(c *cli.Context) string { return strings.Join(invocationOf(c).pa
 
 func createSnapshot(c *cli.Context, a *client.Client, volumes []string, name string) error {
 	expire := c.String("expire")
-	keep, err := units.ParseKept(expire)
+	keep, err := parseExpiry(expire, time.Now())
 	if err != nil {
 		return term.Usagef("%s: %q: %w", commandName(c), expire, err)
 	}
 	return changeSnapshot(c, a, volumes, client.SnapshotRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
+}
+
+// parseExpiry returns how long a snapshot is kept, given that length or its end. A date means the start of that day.
+func parseExpiry(text string, now time.Time) (time.Duration, error) {
+	end, err := client.ParseTime(text, now.Location())
+	switch {
+	case errors.Is(err, client.ErrUnclearTime):
+		return 0, err
+	case err != nil:
+		return units.ParseKept(text)
+	case !end.After(now):
+		return 0, fmt.Errorf("%s has passed", client.FormatTime(end))
+	}
+	return end.Sub(now.Truncate(time.Second)), nil
 }
 
 // holdSnapshot runs `snapshot hold` or `snapshot release`, depending on the command's name.
