@@ -18,7 +18,7 @@ var standby = area{"blockrepl", []mutation{
 		{"	case state.DirtyInterval == nil:\n		return next, b, nil", "	case true:\n		return next, b, nil"},
 	}},
 	{"keep what a stretch wrote to added space", test("TestActivationInADirtyIntervalReturnsToTheLastConsistentState"), edits{
-		{"added > 0 && v.Standby().IsStandby() {", "added > 0 && false {"},
+		{"old.SizeBytes; added > 0 {", "old.SizeBytes; added > 0 && false {"},
 	}},
 	{"take a snapshot in the middle of a stretch", test("TestActivationInADirtyIntervalReturnsToTheLastConsistentState"), edits{
 		{"case rec != nil && r.snapshotsInconsistentState(rec):", "case false:"},
