@@ -51,6 +51,7 @@ func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
 	clientMap := &r.clientMaps.Numbered
 	by, lost := clientMap.TakenFrom(a.tenure(), r.hard.State.Shared)
 	standIn := clientMap.StandInToken(a.identity)
+	isBarred := !a.takeover && clientMap.IsBarred(a.identity) // a master of 0.7.0 would let any token pass the bar
 	switch {
 	case lost && by.Identity != a.identity && !clientMap.HasAttached(a.tenure()) && !a.takeover:
 		// The client never had the volume. It gets an error, like any other second writer.
@@ -59,7 +60,7 @@ func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
 	case lost:
 		r.endAttachment(a, health.Fact(health.WhyNewerClient))
 		return false
-	case a.token == 0 && standIn != 0 && (a.takeover || !clientMap.IsBarred(a.identity)):
+	case a.token == 0 && standIn != 0 && !isBarred:
 		m.Token = standIn
 		m.Tokenless = true
 	case !clientMap.Guarded(a.tenure()):

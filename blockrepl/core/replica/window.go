@@ -51,8 +51,8 @@ func (r *Replica) linksAdmit(rec *record.Record) bool {
 	return !r.master.linkWait.waits
 }
 
-// awaitedLinks returns the servers in whose links a write needs room: those for which it waits, and those that are about to
-// return, because behind a full link they would never catch up. The slice is valid until the next call.
+// awaitedLinks returns the servers whose links must have room for a write. Those are the servers for which it waits, and the
+// returning ones, which would never catch up behind a full link. The slice is valid until the next call.
 func (r *Replica) awaitedLinks() []record.ServerID {
 	w := &r.master.linkWait
 	w.servers = w.servers[:0]

@@ -99,7 +99,7 @@ type socketDisk struct {
 // announce makes the server expect the disk's VM. With ifFree it refuses a volume in use, so that the server refuses the VM.
 func (d socketDisk) announce(ctx context.Context, a *client.Client, ifFree bool) (client.ExpectReport, error) {
 	if !ifFree {
-		d.DryRun = d.DryRun || !d.isRaw // see refuseFormats, whose question may have failed by chance
+		d.DryRun = d.DryRun || !d.isRaw // a disk with an image format is never announced, because it cannot migrate
 		return a.Expect(ctx, d.ExpectRequest)
 	}
 	users, err := a.Release(ctx, d.Volume, client.ReleaseRequest{Disconnect: true, DryRun: true})
